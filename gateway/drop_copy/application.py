@@ -57,7 +57,10 @@ from gateway.transport.allowance import BULK_COST
 from gateway.transport.held_input import PauseReason
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
-"""Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
+"""The MsgTypes that the FIX session passes to a drop copy's handler.
+
+Most are not supported. They are passed on so that they get a specific reject, NOT_ON_A_DROP_COPY.
+"""
 
 ACK_INTERVAL_S = 20
 """The longest wait before a drop copy is asked to acknowledge a report, whatever its HeartBtInt(108)."""
@@ -120,7 +123,7 @@ class DropCopyApplication:
         feed_state = DropCopyFeedState(
             session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
         )
-        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may have failed before saving the flag
+        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may have died before it saved this
         owned.set_state_encoder(feed_state.state)
         self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)
         return self.handlers[session]
@@ -158,14 +161,14 @@ class DropCopyHandler(SessionHandler):
         self._owned = owned
         self._connection = owned.connection
         self._earlier_acked_ends = owned.receipts.acked_ends
-        """What the client had acknowledged before this connection."""
+        """By user stream: the end of the reports that the client had acknowledged before this connection."""
         self._feed_heartbeat_at: DeadlineNs | None = None
         self._status_requests: deque[_StatusRequest] = deque()
         """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
         self._writers: dict[str, ExclusivePublication] = {}
         """The order streams claimed for status requests, by `symbol partition/participant`."""
         self._last_published: dict[ExclusivePublication, tuple[int, int]] = {}
-        """For each of those streams, the key of its last request when it was claimed."""
+        """By order stream: the sequence index and MsgSeqNum of its last request at the time when it was claimed."""
 
     def set_scopes(self, scopes: ScopeHistory) -> None:
         """Apply new scopes, and catch up with the streams that they add."""
@@ -177,7 +180,7 @@ class DropCopyHandler(SessionHandler):
         client.has_logged_on = True
         if client.has_logged_out:
             client.has_logged_out = False
-            self._owned.request_state()  # the client and this gateway may fail together
+            self._owned.request_state()  # journal it now, in case the client and this gateway fail together
         self._renderer.on_logon(self.reports, now)
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
@@ -202,7 +205,11 @@ class DropCopyHandler(SessionHandler):
         return self._feed_heartbeat_at
 
     def on_time(self, now: Instant) -> None:
-        """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
+        """Send a feed heartbeat if one is due.
+
+        It is skipped while the connection is backed up, because a missing heartbeat tells the client that its feed is
+        delayed.
+        """
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
             if self._connection.writable.is_set() and not self._connection.held_input.is_paused:
@@ -267,7 +274,10 @@ class DropCopyHandler(SessionHandler):
             self._connection.run(self._publish_status_requests())
 
     def _convert_mass_status(self, message: ApplicationMessage) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
-        """Convert a request that this session's participant pays for, whichever participant's orders it lists."""
+        """Convert an OrderMassStatusRequest(AF).
+
+        It is charged to this session's own participant, even if it lists the orders of another participant.
+        """
         self._connection.charge(BULK_COST)
         entry = self._session.entry
         routed = self._application.converter.convert_mass_request(entry.home_partition, message, whole_participant=True)
@@ -279,8 +289,8 @@ class DropCopyHandler(SessionHandler):
     async def _publish_status_requests(self) -> None:
         """Publish the queued status requests, claiming each order stream on first use.
 
-        A request is lost if the gateway fails before publishing it. One that a previous gateway published to all its
-        targets is skipped, because the response is in the session's backlog.
+        A request is lost if the gateway fails before publishing it. A resent request is skipped if a previous owner has
+        already published it to all its targets. Its response is then in the session's backlog.
         """
         with suppress(ClaimRejectedError):  # another gateway now owns the session
             while self._status_requests:

@@ -2,8 +2,9 @@
 
 The caller drives it like a trade replay (gateway.drop_copy.trade_replay). A session has one replay at a time.
 
-Mass cancel reports are not replayed: each is built from records of several streams, and only the session's journal
-records which came last. The canceled orders have their own drop copies.
+Mass cancel reports are not replayed. Such a report combines the responses in several user streams, and takes the
+ApplSeqNum of whichever response arrived last. Only the session's journal knows which one that was. The drop copies of
+the canceled orders are replayed as usual.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -42,7 +43,7 @@ from gateway.messages.news import LostRange, format_lost_range, settlement_news
 from gateway.messages.value_texts import UTC_DATES, TradeDates
 
 _RESEND_FLAG: Final = b"1352=Y\x01"
-"""ApplResendFlag, which follows ApplSeqNum(1181)."""
+"""The encoded field ApplResendFlag(1352)=Y. It goes directly after ApplSeqNum(1181)."""
 
 COPIES_PER_READ: Final = 100
 """Maximum records rendered per step, so that a replay does not starve other sessions."""

@@ -1,9 +1,12 @@
 """Encodes drop copies and validates the requests of drop-copy sessions. Sans-I/O.
 
-A drop copy is the order-entry report, preceded by fields that identify its source and followed by
-CopyMsgIndicator(797). OnBehalfOfCompID(115) is the session that received the report, ApplID(1180) is the user stream's
-name, and ApplSeqNum(1181) is the record's stream position + 1. FIX 4.4 lacks the last two, so the strict dialect uses
-HopCompID(628) and HopRefID(630).
+A drop copy is the order-entry report, followed by CopyMsgIndicator(797). Three fields in front identify its source:
+
+- OnBehalfOfCompID(115) is the session that received the report.
+- ApplID(1180) is the name of the user stream.
+- ApplSeqNum(1181) is the record's stream position + 1.
+
+FIX 4.4 lacks ApplID and ApplSeqNum, so the strict dialect puts their values in HopCompID(628) and HopRefID(630).
 """
 
 from collections.abc import Mapping
@@ -63,12 +66,15 @@ _SUFFIXES: Mapping[bytes, bytes] = {
 }
 """The bytes appended to the body, by MsgType."""
 _SCRIPTED_TYPES = (VERBATIM_MESSAGE, TRANSLATED_MESSAGE)
-"""A sandbox's proxy makes the drop copies of these, whose length is stated."""
+"""The MsgTypes of a sandbox's scripted messages. The sandbox's proxy converts these to drop copies.
+
+Their bodies must not be edited here, because each embeds a message with a stated length.
+"""
 
 
 _STANDARD_SEQUENCE_FIELDS: Final = b"\x01627=1\x01628=%b\x01630="
 _EXTENDED_SEQUENCE_FIELDS: Final = b"\x011180=%b\x011181="
-"""The templates for the ApplID field and the ApplSeqNum tag. The sequence number follows."""
+"""The templates for a drop copy's ApplID and ApplSeqNum, by dialect. The caller appends the ApplSeqNum's value."""
 
 
 class DropCopyEncoder:
@@ -123,7 +129,9 @@ class MassCancelCopies:
         if not scope.has_session(session, response.participant):
             return None
         if response.scope > MassScope.ALL:
-            return None  # a rejected scope of FIX 5.0 SP2: the report would be invalid on a FIX 4.4 drop copy
+            # This request was rejected for a scope that exists only in FIX 5.0 SP2. Its report would be invalid on a
+            # FIX 4.4 drop copy.
+            return None
         requests = self._by_session.setdefault(session, MassRequests(session))
         report = requests.on_record(stream.symbol_partition, replace(response, route=b""), MonotonicNs(0))
         return None if report is None else stream.wrap(position, session, report)
@@ -144,7 +152,8 @@ class MassCancelCopies:
 def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReason:
     """Return the participant that a status request (H or AF) refers to, or the reject reason.
 
-    The participant must own something in the scope. If several do, DeliverToCompID(128) selects one.
+    The participant must be in the scope, or own one of its accounts or sessions. If the scope has several such
+    participants, DeliverToCompID(128) must name one.
     """
     owners = scope.owners()
     deliver_to = fields.get(Tag.DELIVER_TO_COMP_ID)
@@ -155,7 +164,7 @@ def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReas
 
 
 def restrict_to_scope(participant: str, scope: Scope, request: StatusRequest | MassStatusRequest) -> OrderStreamPayload:
-    """Restrict a status request record to the scope's accounts and sessions, unless it covers the whole participant."""
+    """Limit a status request to the scope's accounts and sessions, unless the scope has the whole participant."""
     if participant in scope.participants:
         return request
     accounts = tuple(sorted(account for account, owner in scope.accounts if owner == participant))

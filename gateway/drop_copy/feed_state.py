@@ -42,16 +42,20 @@ _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
 
 MAX_UNPROVED_LOGOUTS = 3
-"""The Logouts that may stand in for an acknowledgement. A client that fails on a report can log out for ever."""
+"""How many Logouts in a row may count as proof that the client has its reports, without any acknowledgement.
+
+There is a limit because a client that fails on one report could log on and out for ever without processing it.
+"""
 
 
 class ClientHistory(msgspec.Struct, array_like=True):
     """What is known of a session's client besides its acknowledgements. A sequence reset does not change it.
 
-    `logout_ends` is keyed by user stream. It has the end of the reports sent before the client's latest own Logout.
-    They are not acknowledged, but they do not count as unread.
-    `unproved_logouts` counts such Logouts that left reports unacknowledged, since the client last acknowledged any.
-    `has_logged_out` is true if its last connection ended with a Logout from it, whoever began the exchange.
+    - `logout_ends`: by user stream, the end of the reports that were sent before the last Logout that the client
+      initiated. These reports are unacknowledged, but do not count as unread.
+    - `unproved_logouts`: how often the client has logged out with unacknowledged reports since it last acknowledged
+      any.
+    - `has_logged_out`: whether the client sent a Logout on its last connection, first or as a reply.
     """
 
     has_logged_on: bool = False
@@ -60,7 +64,11 @@ class ClientHistory(msgspec.Struct, array_like=True):
     has_logged_out: bool = False
 
     def on_unproved_logout(self, sent_ends: Mapping[str, int]) -> None:
-        """Count the reports up to `sent_ends` as received, unless the client keeps leaving without any proof."""
+        """Handle a Logout that leaves reports unacknowledged.
+
+        The reports up to `sent_ends` count as received. After more than MAX_UNPROVED_LOGOUTS such Logouts, all
+        unacknowledged reports count as unread again.
+        """
         self.unproved_logouts += 1
         if self.unproved_logouts > MAX_UNPROVED_LOGOUTS:
             self.logout_ends = {}
@@ -87,7 +95,10 @@ def read_client_history(state: bytes) -> ClientHistory:
 
 
 class DropCopyFeedState:
-    """The feed state of session `name` in one dialect. `counts` enables the totals for feed heartbeats."""
+    """Builds the drop copies of session `name`, and tracks how far it has processed each user stream.
+
+    `counts` enables the running totals for feed heartbeats. `state` is the result of an earlier `state()`, or empty.
+    """
 
     def __init__(
         self, name: str, scopes: ScopeHistory, counts: bool, state: bytes, dialect: str, dates: TradeDates = UTC_DATES
@@ -156,11 +167,16 @@ class DropCopyFeedState:
     ) -> list[ReportBatch | Message]:
         """Process a user stream's records from position `first` and return the output in order.
 
-        Drop copies come in batches that reference their records. A bare message is one built from several records.
-        Records below `unsent` were already sent and only update the totals. Records resent after a reset count once.
-        A record below `unsent` can still complete the response to a mass request, because a new owner may read the
-        streams in another order than the previous one. That response is sent, as a possible resend.
-        `reports` caches each record's order-entry report, without reply routing fields; missing entries are added.
+        The output has two kinds of item. A ReportBatch holds drop copies of single records. A plain Message is the
+        response to a mass request, which is built from several records.
+
+        The records below position `unsent` have been sent already, so they only update the totals. Such a record can
+        still complete the response to a mass request, because a new owner may read the streams in another order than
+        the previous owner did. That response is sent with PossResend(97)=Y. A record that is sent again after a reset
+        is not added to the totals twice.
+
+        `reports` caches each record's order-entry report, without reply routing fields. This method fills in the
+        entries that it renders.
         """
         stream = self._streams.get(name) or self.encoder_for(name)
         totals = self._totals.get(name)

@@ -56,7 +56,7 @@ class DropCopyRenderer:
         self._is_feed_heartbeat_due = False
         """Whether a feed heartbeat is waiting for the backlog to drain."""
         self._is_unused = not (feed_state.client.has_logged_on or owned.sent_ends)
-        """Whether no client of the session has ever been sent a drop copy or a feed heartbeat."""
+        """Whether the session has never sent a drop copy or a feed heartbeat to any client."""
 
     def participants(self) -> list[str]:
         """See ReportRenderer."""
@@ -98,7 +98,8 @@ class DropCopyRenderer:
         feed_state = self._feed_state
         for output in feed_state.on_records(stream.name, first, records, reports, unsent):
             if not isinstance(output, ReportBatch):
-                # Built from one of these records, so it is a possible resend if the first record is.
+                # The response to a mass request. Which record completed it is not known here, so use the earliest
+                # cause. That errs on the side of setting PossResend(97).
                 delivery.send_summary(stream, cause_of(records[0]), output, now)
                 delivery.save_state()
             elif output.positions:
@@ -111,7 +112,7 @@ class DropCopyRenderer:
         return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
     async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
-        """Send a feed heartbeat that is due and the next step of a replay and of a subscription."""
+        """Send any overdue feed heartbeat. Then advance a subscription and the replay by one read each, if needed."""
         if self._is_feed_heartbeat_due:
             self.send_feed_heartbeat(delivery, instant())
             self._owned.flush()
@@ -136,8 +137,9 @@ class DropCopyRenderer:
     def _mark_beginning(self, stream: ReportStream, now: Instant) -> None:
         """Send a feed heartbeat with position 0 before the first drop copy of a FIX 4.2 session.
 
-        Totals cover one day, and FIX 4.2 has no replay, so nothing else shows a client that no other has received
-        earlier reports. The heartbeat has no clock tick, because the feed is not current yet.
+        This tells the client that the feed starts here, and that no other client has received earlier reports. It has
+        no other way to check that: the totals cover only one day, and FIX 4.2 has no trade replay. The heartbeat has no
+        clock tick, because the feed is not current yet.
         """
         self._is_unused = False
         fix = self._owned.fix
@@ -173,10 +175,10 @@ class DropCopyRenderer:
             self._owned.catch_up()
 
     def on_logon(self, delivery: ReportDelivery, now: Instant) -> None:
-        """End the subscriptions, and any replay by ApplSeqNum that a reset has interrupted.
+        """End the subscriptions, and any replay by ApplSeqNum that a sequence reset has interrupted.
 
-        Such a replay would have a gap, because its messages are not requeued. A trade replay goes on, because its
-        unacknowledged messages are.
+        A reset does not requeue the messages of a replay by ApplSeqNum, so continuing it would leave a gap. A trade
+        replay continues, because a reset does requeue its unacknowledged messages.
         """
         if notices := self._subscriptions.end_all():
             self._send_replayed(delivery, notices, now)
@@ -194,7 +196,8 @@ class DropCopyRenderer:
         )
 
     def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
-        if self._session.level is not None:  # a replay of unsent trades would bypass the commit level
+        # With a higher commit level, replay only the trades that were sent. The others may not have reached that level.
+        if self._session.level is not None:
             return _find_sent_ends(delivery)
         return {stream.name: StreamEnd(stream.end) for stream in delivery.streams()}
 
@@ -247,7 +250,7 @@ class DropCopyRenderer:
         """Send the next part of a snapshot or of delayed updates, and return whether there was one."""
         if not self._subscriptions.active:
             return False
-        # After a failover, the session may have been sent records that this gateway has yet to receive.
+        # Read no further than this gateway has received. After a failover, the previous owner may have sent more.
         ends = {
             stream.name: StreamEnd(min(stream.end, delivery.delivered_end(stream.name)))
             for stream in delivery.streams()

@@ -6,13 +6,15 @@ The caller drives a replay as follows, and may send live drop copies between ste
     while replay.next_read is not None:
         send(replay.on_records(read(replay.next_read)))
 
-A stream is ordered by cause, so a binary search finds the first matching record. The records are read twice: the first
-pass counts them, because the acknowledgement states the number of trades. That pass also repeats the settlements, so
-that a client has them all when it has counted the last trade.
+A stream is ordered by cause, so a binary search finds the first matching record. The records are then read twice. The
+first pass counts the trades, because the TradeCaptureReportRequestAck(AQ) must state their number. The second pass
+sends them. Contract settlements are sent during the first pass, so that the client has all of them by the time it gets
+the last trade.
 
-A request that names a trade reads only the records of a few causes: the trade's own, and each command that amends it.
-The gateway reads commands apart from reports, and may be behind with them. So the replay also reads all reports whose
-cause is later than the commands that it knows.
+A request for one trade does not scan the streams. It reads only the reports of a few causes: the record that caused the
+trade, and each command that busts or corrects it. An `AmendmentIndex` lists those commands. The index can lag, because
+the gateway reads commands separately from reports. So the replay also reads all reports whose cause is beyond the end
+of the index.
 """
 
 from abc import ABC, abstractmethod
@@ -48,7 +50,10 @@ RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""
 
 Amendments = Mapping[str, AmendmentIndex]
-"""By symbol partition. Without an index, a request for a trade reads all of that partition's later reports."""
+"""The index of busts and corrections, by symbol partition.
+
+If a partition has no index, a request for one trade reads all of the partition's reports after that trade.
+"""
 NO_INDEXES: Amendments = MappingProxyType({})
 
 _Captured = Fill | FillAmended
@@ -115,7 +120,7 @@ class HistoryReplay(ABC, Generic[_Output]):
         """Whether a decoded user-stream record matches the request."""
 
     def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
-        """Take a record that the first pass does not count."""
+        """Handle a record that does not match, during the counting pass. By default it is ignored."""
 
     def _is_after(self, record: UserStreamPayload) -> bool:
         """Whether a non-matching record implies that no later record matches."""
@@ -169,7 +174,7 @@ class TradeReplay(HistoryReplay[Message]):
         self._dates = dates
         self._cause_ranges = _list_cause_ranges(request, amendments)
         self._causes = self._cause_ranges[0]
-        """The one of those ranges that is being searched."""
+        """The range of causes that is being searched, one of `_cause_ranges`."""
         self._ends = {
             stream: end
             for stream, end in ends.items()
@@ -199,7 +204,10 @@ class TradeReplay(HistoryReplay[Message]):
             self._output.append(build_request_reject(self._request, TradeRejectReason.HISTORY_REMOVED))
 
     def _find_first_match(self, name: str, end: int) -> Steps[tuple[int, int]]:
-        """Return (a lower bound for the first match, a position below which all records were removed)."""
+        """Search a stream for the start of the requested range.
+
+        Return the position at which to start reading, and a position below which retention has removed all records.
+        """
         search = LogSearch(0, end)
         for position in search:
             payloads = yield ReadRequest(name, StreamPosition(position), 1)
@@ -243,7 +251,7 @@ class TradeReplay(HistoryReplay[Message]):
 
     def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
         if self._scope.has_settlement(record, stream) and self._request.includes(record):
-            # It has no ApplSeqNum, because it can overtake live drop copies.
+            # The News gets no ApplSeqNum, because it can be sent ahead of live drop copies with lower numbers.
             msg_type, body = settlement_news(stream.partition("/")[0], record)
             self._output.append((msg_type, POSS_RESEND + body))
 

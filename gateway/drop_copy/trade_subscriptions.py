@@ -1,12 +1,14 @@
 """Serves subscriptions to trades: a snapshot, and then each new trade, bust and correction. Sans-I/O.
 
-A request divides each user stream at its end of that moment. A trade replay sends the trades below the division as the
-snapshot. The subscription keeps a position in each stream, which starts at the division and moves only over the records
-that it processes. Every trade is therefore sent once, however the trades and the snapshot interleave.
+When a request arrives, the current end of each user stream is noted. The trades before those ends form the snapshot,
+which a trade replay sends. The later trades are sent as updates. For these, the subscription keeps its own position in
+each stream, which starts at the noted end and passes each record once. Every trade is therefore sent exactly once, even
+if new trades arrive during the snapshot.
 
-Updates are normally built from the records that the session's drop copies have just used. A subscription that cannot
-take those, because its snapshot is incomplete or the client is slow, queues nothing. Its positions stay behind, and it
-reads the records again later. It never reads beyond the drop copies, so it waits for the same commit level.
+Updates are normally built from the records that were just read for the session's drop copies. While the snapshot is
+incomplete or the client is slow, the subscription does not buffer those records. Its positions stay behind, and it
+reads the records again later. It never reads further than the drop copies have, so it respects the session's commit
+level too.
 
 A subscription ends at the session's next Logon (docs/drop-copy/drop-copy.md, live trade capture). Only its ID is
 journalled, so that any gateway can tell the client.
@@ -39,11 +41,11 @@ from gateway.messages.trade_capture import (
 from gateway.messages.value_texts import TradeDates
 
 MAX_SUBSCRIPTIONS: Final = 10
-"""Maximum subscriptions of a session. Each can add a message, which the journal stores whole, to every fill."""
+"""The most subscriptions per session. Each can add one message per fill, which the journal stores in full."""
 
 
 class TradeSubscription:
-    """One subscription. `ends` divide the user streams into its snapshot and its updates."""
+    """One subscription. The trades before `ends` in the user streams are its snapshot, and later ones its updates."""
 
     def __init__(
         self,
@@ -59,7 +61,7 @@ class TradeSubscription:
         self._dialect = dialect
         self._dates = dates
         self._positions: dict[str, int] = {stream: end for stream, end in ends.items() if end}
-        """By user stream: the first record that has not been processed. It is 0 for any other stream."""
+        """By user stream: the position of the next record to process. A stream without an entry starts at 0."""
         self._has_announced_period_end = False
 
     def start_at(self, stream: str, first: int) -> None:
@@ -67,7 +69,7 @@ class TradeSubscription:
         self._positions.setdefault(stream, first)
 
     def find_missed(self, ends: Mapping[str, StreamEnd], max_records: int) -> ReadRequest | None:
-        """Return the next read of the records below `ends` that have not been processed, if there are any."""
+        """Return the read that catches up on unprocessed records below `ends`, or None if there are none."""
         for stream, end in ends.items():
             position = self._positions.get(stream, 0)
             if position < end:
@@ -77,7 +79,11 @@ class TradeSubscription:
     def on_records(
         self, stream: str, first: int, records: Sequence[UserStreamPayload], scope: ScopeHistory
     ) -> list[Message]:
-        """Return the updates for a stream's records from position `first`, unless something else must precede them."""
+        """Return the updates for a stream's records from position `first`.
+
+        The records are ignored if the snapshot is incomplete, or if earlier records of the stream have not been
+        processed. `find_missed` has them read again later.
+        """
         start = self._positions.get(stream, 0)
         if self.snapshot.next_read is not None or start < first:
             return []
@@ -96,7 +102,8 @@ class TradeSubscription:
         if request.matches(fill):
             update = trade_capture_update(fill, encoder.symbol_partition, request, self._dates)
             return encoder.wrap(position, session, update)
-        # The subscription stays, because another stream may still deliver trades of the period.
+        # Tell the client once if a trade falls after the requested period. The subscription stays active, because
+        # another stream may still deliver trades from within the period.
         if not self._has_announced_period_end and request._replace(until=FOREVER).matches(fill):
             self._has_announced_period_end = True
             return period_ended_news(request.request_id)
@@ -114,7 +121,7 @@ class TradeSubscriptions:
         self._dates = dates
 
     def list_ids(self) -> tuple[bytes, ...]:
-        """Return the IDs of the subscriptions that the client may take to be live."""
+        """Return the IDs of the active subscriptions, and of earlier ones whose end the client has not been told of."""
         return (*self._earlier_ids, *self.active)
 
     def end_all(self) -> list[Message]:
@@ -150,7 +157,10 @@ class TradeSubscriptions:
         return subscription.snapshot.start()
 
     def start_at(self, stream: str, first: int) -> None:
-        """Start a stream that is new to the session where its drop copies start. Nothing earlier is in scope."""
+        """Start all subscriptions at position `first` of a stream that is new to the session.
+
+        The session's drop copies start there too, because no earlier record is in scope.
+        """
         for subscription in self.active.values():
             subscription.start_at(stream, first)
 
@@ -166,9 +176,9 @@ class TradeSubscriptions:
     def on_read(
         self, subscription: TradeSubscription, read: ReadRequest, payloads: Sequence[bytes] | None, scope: ScopeHistory
     ) -> list[Message]:
-        """Process the result of a read from `find_read`, which is None if the records were removed."""
+        """Process the result of a read from `find_read`. `payloads` is None if the records were removed."""
         request, snapshot = subscription.request, subscription.snapshot
-        if self.active.get(request.request_id) is not subscription:  # it ended during the read
+        if self.active.get(request.request_id) is not subscription:  # the subscription ended during the read
             return []
         if snapshot.next_read is not None:
             messages = snapshot.on_records(payloads)

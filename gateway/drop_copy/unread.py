@@ -1,15 +1,18 @@
-"""Measures each drop copy by its oldest unread report: one in scope that the client is not known to have received.
+"""Measures how far behind each drop copy's client is, by the age of its oldest unread report.
 
-A socket accepts megabytes that nobody reads, and a session that is not logged on has no queue at all. The measure
-therefore uses neither. It compares two things in the log, so it survives a restart and needs no owner:
+A report is *unread* if it is in the session's scope and the client is not known to have received it.
 
-1. The session's journal says up to which position of each user stream the client has received its reports. That takes
-   an acknowledgement, which the owner journals at once, or a Logout that the client began. A few Logouts in a row
-   without any acknowledgement prove nothing.
-2. The first record in scope from that position on is the stream's oldest unread report.
+The length of the output queue would be a poor measure. Socket buffers accept megabytes that nobody reads, and a session
+that is not logged on has no queue at all. So the measurement uses only the log. It thus survives a restart, and works
+even if no gateway owns the session. It has two steps:
 
-Every gateway that reads a drop copy's user partition measures it, except while another gateway keeps writing its
-journal. That gateway measures it, and each further one would read the journal and the reports a second time.
+- The session's journal shows up to which position of each user stream the client has received its reports. The evidence
+  is an acknowledgement, which the owner journals at once, or a Logout that the client initiated. Logouts stop counting
+  after several in a row without any acknowledgement.
+- Each user stream is searched from that position. The first record in scope is its oldest unread report.
+
+Every gateway that reads a drop copy's user partition measures that drop copy. It skips a session whose journal another
+gateway is writing, because that gateway measures it, and the reads would only be duplicated.
 
 A gateway remembers how far it has searched each stream, and stops at the first unread report. A backlog of any size
 thus costs one read, and no record is searched twice.
@@ -46,12 +49,15 @@ SEARCH_LOOP_PERCENT = 10
 """Share of a gateway's event loop for the measurement."""
 _RECORDS_PER_BATCH = 100
 _RECORDS_PER_TURN = 5_000
-"""A longer search of one stream continues in the next round, so that it does not delay the other sessions."""
+"""The most records of one stream to search in one round, so that a long search does not delay the other sessions."""
 _TURN_TIMEOUT_S = 10
 _VALID_NS = 30 * SECOND_NS
-"""A gateway that has not reached the journals for this long reports nothing, and leaves that to the others."""
+"""How long a measurement stays valid.
+
+A gateway that cannot read the journals for longer reports no ages, and leaves that to the other gateways.
+"""
 _CLOSING_NS = 60 * SECOND_NS
-"""Reports this soon after the close belong to the trading hours, such as the fills of the closing auction."""
+"""The time after the close in which a report still counts as part of trading hours, as closing auction fills do."""
 log = logger()
 
 
@@ -59,7 +65,7 @@ log = logger()
 class _StreamSearch:
     """The search of one user stream. No report below `position` is unread.
 
-    If `unread_since` is set, the record at `position` is unread, and that is when it was caused.
+    If `unread_since` is set, the record at `position` is unread, and `unread_since` is the time of its event.
     """
 
     stream: ReportStream
@@ -73,9 +79,11 @@ class _StreamSearch:
 
 @dataclass(slots=True)
 class _SessionSearch:
-    """The searches of one session by user stream, and its journal as last read, up to `journal_end`.
+    """The measurement state of one session.
 
-    `failing_since` is set while its measurements fail. The age is then only a lower bound, which may be 0.
+    `streams` has the search of each user stream. `receipts` caches what the journal showed when it ended at
+    `journal_end`. `failing_since` is set while the measurements fail. The reported age is then only a lower bound, and
+    may be 0.
     """
 
     receipts: Receipts | None = None
@@ -88,7 +96,11 @@ class _SessionSearch:
     _previous_ends: tuple[int, int] | None = None
 
     def start_round(self, session: SessionContext, stored_end: int) -> None:
-        """Compare the journal's end in the log, and the end of this gateway's writes, with the previous round."""
+        """Update `is_served_elsewhere`, given the journal's current end in the log.
+
+        Another gateway serves the session if the journal has grown since the previous round, without any write by this
+        gateway.
+        """
         previous_stored, previous_own = self._previous_ends or (stored_end, session.journal_end)
         has_written = session.owned is not None or session.journal_end != previous_own
         self.is_served_elsewhere = stored_end > max(previous_stored, session.journal_end) and not has_written
@@ -139,7 +151,10 @@ class UnreadMeter:
         return UnreadReports(age_ns // MILLISECOND_NS, sum(it.stream.end - it.position for _, it in unread))
 
     def count_unmeasured(self) -> int:
-        """Return the number of sessions whose measurements keep failing. Health reports them, as no alert can."""
+        """Return the number of sessions whose measurements keep failing.
+
+        Health reports this number, because the alert on the age of unread reports cannot fire for these sessions.
+        """
         limit = instant().monotonic - _VALID_NS
         return sum(it.failing_since is not None and it.failing_since <= limit for it in self._searches.values())
 
@@ -151,7 +166,7 @@ class UnreadMeter:
                 await asyncio.sleep(MEASURE_INTERVAL_S)
 
     async def measure(self) -> None:
-        """Give every session one turn."""
+        """Run one round, which measures every session once."""
         self._has_unfinished_search = False
         sessions = self._list_sessions()
         self._searches = {session: self._searches[session] for session in sessions if session in self._searches}
@@ -183,7 +198,8 @@ class UnreadMeter:
         if receipts is None:
             return
         client = read_client_history(receipts.application_state)
-        if search.client.logout_ends and not client.logout_ends:  # the reports before them are unread again
+        # The client's Logouts have stopped counting as receipts, so search again from its last acknowledgement.
+        if search.client.logout_ends and not client.logout_ends:
             search.streams.clear()
         search.client = client
         if not receipts.is_used and not client.has_logged_on:
@@ -191,7 +207,8 @@ class UnreadMeter:
         received = _find_received_ends(receipts.acked_ends, client)
         reader, scopes = self._create_reader(session), self._scopes_of(session.entry)
         streams = [stream for participant in sorted(scopes.owners()) for stream in reader.streams_of(participant)]
-        if (owned := session.owned) is not None:  # live delivery has filtered these records, so spare the search
+        # Skip the search of a stream if live delivery has sent all its reports, and they are acknowledged.
+        if (owned := session.owned) is not None:
             received |= {stream.name: stream.end for stream in streams if owned.has_delivered_all(stream.name)}
         for name, stream_search in search.streams.items():
             stream_search.skip_to(received.get(name, 0))
@@ -211,14 +228,15 @@ class UnreadMeter:
         return search.receipts if session.owned is None else session.owned.receipts
 
     async def _search(self, search: _StreamSearch, reader: BacklogReader, scopes: ScopeHistory) -> None:
-        """Advance to the first unread report, or as far as one turn allows."""
+        """Advance a search to the first unread report, but by at most _RECORDS_PER_TURN records."""
         name, limit = search.stream.name, search.position + _RECORDS_PER_TURN
         end = min(search.stream.end, limit)
         while search.unread_since is None and search.position < end:
             try:
                 payloads = await reader.read(name, search.position, min(_RECORDS_PER_BATCH, end - search.position))
             except HistoryRemovedError:
-                # Retention must not end an alert. The records' times are unknown, so assume the earliest.
+                # Count removed records as unread, so that retention does not clear an alert. Their times are unknown,
+                # so assume the earliest possible.
                 search.unread_since = self._to_monotonic(scopes.reads_since(name))
                 return
             for record in map(decode_user_stream, payloads):
@@ -230,12 +248,13 @@ class UnreadMeter:
         self._has_unfinished_search |= search.position == limit
 
     def _to_monotonic(self, time: UtcNs) -> MonotonicNs:
-        """Convert a past venue time, so that an age keeps growing whatever happens to the clocks."""
+        """Convert a past venue time to monotonic time, so that an age keeps growing even if a clock is changed."""
         return MonotonicNs(instant().monotonic - max(0, self._read_venue_time() - time))
 
 
 def _is_exempt(session: SessionContext) -> bool:
-    entry = session.entry if session.pending is None else session.pending[0]  # the key applies at once
+    # A change of `occasional_reader` applies at once, even while other settings wait for a disconnect.
+    entry = session.entry if session.pending is None else session.pending[0]
     return session.disabled or entry.occasional_reader
 
 
@@ -245,10 +264,11 @@ def _find_received_ends(acked: dict[str, int], client: ClientHistory) -> dict[st
 
 
 def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out: bool) -> int:
-    """Return the part of a report's age for which the client had to read. It is negative until the market opens.
+    """Return a report's age without the time before the market last opened. It is negative while the market is closed.
 
-    A client need not log on while the market is closed. But the close does not excuse one that has failed, and so
-    lacks reports from the trading hours.
+    A client need not log on while the market is closed, so that time does not count against it. The exception is a
+    client that did not log out and still lacks a report from before the close. That client has failed, so the report's
+    full age counts.
     """
     closed = _find_last_closed(schedule, now)
     if closed is None or (not has_logged_out and now - age_ns < closed.start + _CLOSING_NS):
@@ -257,7 +277,7 @@ def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out:
 
 
 def _find_last_closed(schedule: Schedule, time: UtcNs) -> ScheduledPhase | None:
-    """Return the closed period that contains a time, or else the one before that day's trading, if there is one."""
+    """Return the latest period at or before `time` in which the market is closed, or None if it never closes."""
     for _ in schedule.transitions:
         period = find_period(schedule, time)
         if period.phase is TradingPhase.CLOSED:

@@ -1,7 +1,8 @@
-"""Decides whether a request is admitted, despite its age, the session's throttle and any stall. Sans-I/O.
+"""Applies the gateway's admission checks to a request: its age, the session's throttle and any stall. Sans-I/O.
 
-These checks could give a different result for a resend, so a failed request is still sequenced and the matcher rejects
-it (architecture, rejections). The session sends a Reject(3) only for a FIX protocol violation.
+A request that fails a check is still sequenced, and the matcher rejects it (architecture, rejections). The checks
+depend on timing, so a resend of the same request might pass them. Because the first outcome is in the log, the resend
+is recognized as a duplicate instead. The session sends a Reject(3) only for a FIX protocol violation.
 """
 
 from collections.abc import Collection
@@ -22,7 +23,7 @@ from gateway.transport.allowance import Allowance
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 ELECTION_TIMEOUT_S = 15
-"""The least time for which a gateway on JetStream waits for its journals, before it counts as cut off."""
+"""The minimum timeout of the `CutOffDetector` on JetStream, where writes pause during a leader election."""
 THROTTLE_BAN_S = 10
 """Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
 
@@ -40,10 +41,11 @@ class Verdict(Enum):
 class Throttle:
     """Limits the order rate of one session, over all its connections.
 
-    Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them.
-    Requested resends are exempt too, because orders that were sent at a legal rate then arrive at once (decision 93).
+    Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them. Resends
+    that the gateway has requested are exempt too. They arrive in one burst, although the orders were first sent at a
+    permitted rate (decision 93).
 
-    Each rejected order is a breach. The count restarts after `throttle_window_ms` without one.
+    Each throttled order counts as a *breach*. The count restarts after `throttle_window_ms` without a breach.
     """
 
     def __init__(self, limits: GatewayLimits = DEFAULT_GATEWAY_LIMITS) -> None:
@@ -60,7 +62,8 @@ class Throttle:
     def check(self, msg_type: bytes, is_resend: bool, now: MonotonicNs, held_ns: int = 0) -> Verdict:
         """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y.
 
-        `held_ns` is how long the gateway has made it wait. Orders that were sent at a legal rate do not become a burst.
+        `held_ns` is how long the gateway has held the message. The throttle uses the time of arrival, so that orders
+        that queued up in the gateway do not look like a burst.
         """
         if is_resend or msg_type not in _ORDERS:
             return Verdict.ADMITTED
@@ -87,7 +90,7 @@ class Throttle:
 
 
 STALL_CHECK_MS = 250
-"""The interval between two checks of a connection."""
+"""The interval at which the gateway checks for stalls, with each `StallGate` and its `CutOffDetector`."""
 
 
 class StallGate:
@@ -100,7 +103,7 @@ class StallGate:
         self._detector = detector
         self._announced: list[str] = []
         self.delayed_since: MonotonicNs | None = None
-        """The earliest time since which any unprocessed input can have waited, or None if none waits."""
+        """The time at which the oldest unprocessed input may have begun to wait, or None if no input waits."""
         self._was_delayed = False
         """Whether input has waited since the previous check."""
 
@@ -111,12 +114,18 @@ class StallGate:
             self.delayed_since = since
 
     def on_input_processed(self, sent_at: MonotonicNs) -> None:
-        """Note when the last processed message was sent. The gate thus reopens for a member that always has a queue."""
+        """Advance `delayed_since` to the sending time of the last processed message.
+
+        Without this, the gate would never reopen for a member that always has some input queued.
+        """
         if self.delayed_since is not None and sent_at > self.delayed_since:
             self.delayed_since = sent_at
 
     def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
-        """Return the partitions for which an order must be rejected. `age_ns` is how long it waited before a resend."""
+        """Return the partitions for which an order must be rejected.
+
+        For a resent order, `age_ns` is the time from its first sending to the resend. It counts as waiting time.
+        """
         since = self.delayed_since if age_ns is None else MonotonicNs((self.delayed_since or now) - age_ns)
         return self._detector.stalled_partitions(now, since)
 
@@ -139,10 +148,10 @@ class StallGate:
 
 
 class CutOffDetector:
-    """Notices that a gateway cannot write its sessions' journals at all, and so can send its clients nothing.
+    """Detects that a gateway cannot write to any session journal, and so cannot send its clients anything.
 
-    They are then disconnected, so that they can use another gateway. The journals share one queue, so the progress of
-    any shows that the log is only busy.
+    The gateway then disconnects the waiting clients, so that they can use another gateway. All journals share one
+    queue. So if any of them makes progress, the log is only busy, and the gateway is not cut off.
     """
 
     def __init__(self, timeout_ms: int) -> None:
@@ -151,13 +160,17 @@ class CutOffDetector:
 
     def check(self, is_waiting: bool, has_progressed: bool) -> bool:
         """Return whether output has waited for too long without any progress. Call this every STALL_CHECK_MS."""
-        # Count checks rather than elapsed time: a gateway that was suspended has not read its acknowledgements yet.
+        # Count checks rather than elapsed time. A gateway that was suspended would otherwise time out at once, before
+        # it had read the acknowledgements that wait for it.
         self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if is_waiting and not has_progressed else 0
         return self._blocked_ms >= self._timeout_ms
 
 
 class Delay(NamedTuple):
-    """How late a message is: in all, by the member's clock, and the part for which the gateway has held it."""
+    """How long ago a message was sent.
+
+    `total_ns` is measured from its SendingTime(52). `held_ns` is the part that it spent waiting in the gateway.
+    """
 
     total_ns: int = 0
     held_ns: int = 0
@@ -165,7 +178,7 @@ class Delay(NamedTuple):
 
 _NO_DELAY = Delay()
 RoutedRequest = tuple[tuple[str, ...], OrderStreamPayload]
-"""(target symbol partitions, record)."""
+"""The symbol partitions to which a request is published, and its record."""
 
 
 def admit(
@@ -181,13 +194,13 @@ def admit(
 ) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
-    `resend_end` is the last MsgSeqNum that the member was asked to resend.
-    Orders and replaces are rejected if they are for `stalled` partitions, or older than the session's `stale_after_s`.
-    `echo_tags` are accepted in them.
+    `resend_end` is the last MsgSeqNum that the member was asked to resend. Orders and replaces are rejected if they are
+    for a partition in `stalled`, or older than the session's `stale_after_s`. `echo_tags` are the extra tags that they
+    may carry, to be echoed in their reports.
     """
     verdict = Verdict.ADMITTED
     if throttle is not None:
-        # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
+        # Also check that the resend was requested. Otherwise PossDupFlag(43)=Y would let any order bypass the throttle.
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(Tag.POSS_DUP_FLAG) == b"Y"
         verdict = throttle.check(message.msg_type, is_resend, now, delay.held_ns)
     must_log_out = verdict is Verdict.REJECTED_WITH_LOGOUT
@@ -226,6 +239,9 @@ def find_resend_age(message: ApplicationMessage) -> int | None:
 
 
 def _has_gone_stale(entry: Session, message: ApplicationMessage, delay_ns: int) -> bool:
-    """Return whether an order passed `stale_after_s` on its way. The matcher rejects one that was older when resent."""
+    """Return whether an order became older than `stale_after_s` during the `delay_ns` since it was sent.
+
+    The result is False for a resend that was already too old when it was resent, because the matcher rejects that.
+    """
     age_ns = find_resend_age(message) or 0
     return entry.stale_after_s > 0 and age_ns <= entry.stale_after_s * SECOND_NS < age_ns + delay_ns

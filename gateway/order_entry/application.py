@@ -79,9 +79,12 @@ class OrderEntryApplication:
         self.cancel_on_disconnect = CancelOnDisconnect(gateway, clients)
         self.handlers: dict[SessionContext, OrderEntryHandler] = {}
         self.throttles: WeakKeyDictionary[SessionContext, Throttle] = WeakKeyDictionary()
-        """A throttle outlasts connections, and ends when its session is removed."""
+        """Each session's throttle. It outlasts connections, and is dropped when the session is removed."""
         self.holds_requests = False
-        """Only a sandbox sets this. Its proxy puts each request's original message in XmlData(213)."""
+        """Whether requests are published as held requests, which only a sandbox does.
+
+        The sandbox's proxy then puts each request's original message in XmlData(213).
+        """
         self.requests = 0
         """The number of orders and order requests published."""
         self.order_latency = Histogram()
@@ -90,7 +93,7 @@ class OrderEntryApplication:
         self._dispatchers = dispatchers
         self._levels = levels
         self._journal_ends: dict[str, int] = {}
-        """By session, as of the last check."""
+        """The sequenced end of each session's journal at the previous `check_stalls`, to detect progress."""
 
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application. A new session starts at the ends of its user streams and its news stream."""
@@ -129,7 +132,7 @@ class OrderEntryApplication:
             handler.announce_stalls(now)
             handler.check_queue(now)
         sessions = [session.owned for session in self.handlers if session.owned is not None]
-        # This includes a session that has ended, and would close its connection once its last output is journalled.
+        # This includes a session that has logged out, and stays connected only until its last output is journalled.
         waiting = [owned for owned in sessions if owned.active and owned.is_awaiting_journal]
         before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
         has_progressed = any(end > before.get(name, end) for name, end in self._journal_ends.items())
@@ -219,7 +222,7 @@ class OrderEntryHandler(SessionHandler):
         for message in messages:
             if sequenced and message.msg_seq_num in sequenced:
                 continue  # deduplicate before admission, which might now give a different result
-            # A sandbox's client may be stopped in a debugger, or have a simulated clock.
+            # A sandbox ignores delays, because its client may be stopped in a debugger or have a simulated clock.
             if message.fields[Tag.SENDING_TIME] != sending_time and not holds_requests:
                 sending_time = message.fields[Tag.SENDING_TIME]
                 delay_ns = self._owned.fix.measure_delay(sending_time, now)
@@ -250,14 +253,14 @@ class OrderEntryHandler(SessionHandler):
                     batch.mass_requests += 1
         for partition, batch in staged.items():
             self._publish(partition, batch, now)
-        # During a gap, older messages may wait behind these.
+        # Skip this during a sequence gap: messages older than these may still be waiting for the gap to be filled.
         if self._gate.delayed_since is not None and not self._owned.fix.has_inbound_gap:
             self._gate.on_input_processed(MonotonicNs(now.monotonic - delay_ns))
         session.check_in_flight()
 
     def _admit(self, message: ApplicationMessage, delay_ns: int, now: Instant) -> RoutedRequest | SessionReject:
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
-        # A resend may have waited in the client's engine during a stall.
+        # Include a resend's age, because the order may have waited out a stall in the client's engine.
         stalled = self._gate.closed_partitions(now.monotonic, find_resend_age(message))
         held_ns = now.monotonic - (self._owned.connection.held_input.since or now.monotonic)
         delay = Delay(delay_ns, min(delay_ns, held_ns))
@@ -298,18 +301,25 @@ class OrderEntryHandler(SessionHandler):
         return now - (self._gate.delayed_since or now) if connection.is_waiting_for_turn else 0
 
     def check_queue(self, now: Instant) -> None:
-        """Log out a client whose queue is so long and so old that its death would go unnoticed."""
+        """Update the input pauses, and log out a client whose input has been queued for more than LONGEST_QUEUE_S.
+
+        The Logout applies only if the queue is so long that the socket is not being read. The gateway then cannot see
+        whether the client has died.
+        """
         owned, waited_ns = self._owned, now.monotonic - (self._gate.delayed_since or now.monotonic)
         if not owned.active or not owned.fix.established:
             return
-        self._session.check_in_flight()  # its limit is lower during some stalls
+        self._session.check_in_flight()  # the intake's `session_limit` changes during some stalls
         if owned.connection.held_input.is_paused:
             self._limit_mass_requests()
         if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:
             self._session.log_out(GatewayRejectReason.QUEUE_TOO_LONG.format(LONGEST_QUEUE_S), ConnectionEnd.LOST)
 
     def _limit_mass_requests(self) -> None:
-        """Pause the input while too many mass requests wait for the client. Each uses memory until it is answered."""
+        """Pause the input while too many mass requests are open and the client is behind with its reports.
+
+        Each open request uses memory until its response is sent.
+        """
         connection, limit = self._owned.connection, self._application.limits.in_flight_orders
         if self.orders.mass_requests.count_open() >= limit and self.reports.is_catching_up():
             connection.pause_processing(PauseReason.MASS_REQUESTS)

@@ -24,9 +24,15 @@ from gateway.sessions.delivery.dispatcher import ReportDispatcher
 from gateway.sessions.handler import ConnectionEnd
 
 _HEARTBEAT_INTERVAL_S = 1.0
-"""Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""
+"""The interval between the heartbeats that a gateway publishes to each symbol partition.
+
+After GATEWAY_TIMEOUT_TICKS without one, a matcher treats the gateway's sessions as disconnected.
+"""
 DISCONNECT_OUTCOME_TIMEOUT_S = 2
-"""Time that a Logon waits for partitions to agree on the last disconnect. Unresponsive ones follow the others."""
+"""How long a Logon waits for the partitions to agree on whether the previous disconnect canceled the orders.
+
+After that, a partition that has not answered is told to cancel if any other partition has canceled.
+"""
 log = logger()
 
 
@@ -44,8 +50,9 @@ class CancelOnDisconnect:
     ) -> None:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
 
-        For a member token, every order goes, every end of a connection counts, and no later Logon prevents the cancel.
-        That Logon comes from the monitor, and does not show that the member's program is alive.
+        A member token's session has stricter rules. GTC orders are canceled too, and a Logout counts as a disconnect. A
+        new Logon within the grace period does not prevent the cancel either. That Logon comes from the monitor, so it
+        does not show that the member's program is alive.
         """
         options, is_token = session.entry, find_token_name(session.name) is not None
         settings = DisconnectSettings(

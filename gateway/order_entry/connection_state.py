@@ -1,9 +1,11 @@
 """Builds a session's connect and disconnect records, and reconciles the matchers' responses. Sans-I/O.
 
-Each matcher decides cancel on disconnect from its own partition
-(exchange.matching.connection_tracker). One may cancel while another sees the next logon in time and
-does not. The session's owner detects this before it answers the Logon and completes the cancel, so that a disconnect
-takes effect in every partition or in none.
+Each matcher decides on cancel on disconnect from the records of its own partition
+(exchange.matching.connection_tracker). Matchers can therefore disagree. If a client reconnects just as the grace period
+ends, one matcher may cancel its orders, while another sees the Logon in time and keeps them.
+
+The session's owner detects this before it answers the Logon. It *completes* the cancel, by telling the remaining
+matchers to cancel too. A disconnect thus takes effect in every partition or in none.
 """
 
 from collections.abc import Iterable
@@ -21,8 +23,9 @@ from gateway.sessions.handler import ConnectionEnd
 class DisconnectSettings:
     """A session's cancel on disconnect settings.
 
-    `cancels` enables it, `grace_ticks` base ticks after the disconnect. `good_till_cancel` includes GTC orders.
-    `always` treats every end of a connection as a disconnect, including a Logout.
+    `cancels` enables cancel on disconnect. `grace_ticks` is the delay from the disconnect to the cancel, in base ticks.
+    With `good_till_cancel`, GTC orders are canceled too. With `always`, every end of a connection counts as a
+    disconnect, even a Logout.
     """
 
     cancels: bool = False
@@ -37,10 +40,10 @@ class DisconnectSettings:
 
 
 class SessionConnectionState:
-    """The state of one connection across `partitions`. Payloads are for the session's order streams.
+    """Tracks what each of `partitions` knows of one connection, and builds the records for its order streams.
 
-    `fencing_token` is that of the session journal. The sequence index and `last_number` identify the last client
-    message.
+    `fencing_token` is that of the session's journal, and identifies the connection. The methods' arguments
+    `sequence_index` and `last_number` identify the last message received from the client.
     """
 
     def __init__(self, partitions: Iterable[str], settings: DisconnectSettings, fencing_token: int) -> None:
@@ -65,7 +68,10 @@ class SessionConnectionState:
         return encode(connected)
 
     def complete_earlier(self, sequence_index: int, last_number: int) -> bytes:
-        """Return the record that cancels for the previous connection, unless that is done. It precedes `begin`."""
+        """Return the record that cancels the previous connection's orders, if they are still live.
+
+        Publish it before the record from `begin`.
+        """
         previous_token, good_till_cancel = self._fencing_token - 1, self._settings.good_till_cancel
         return encode(DisconnectCompleted(sequence_index, last_number, previous_token, good_till_cancel))
 
@@ -81,7 +87,7 @@ class SessionConnectionState:
 
     @property
     def agreed(self) -> bool:
-        """Whether all partitions have canceled for the same disconnects, so the Logon may be answered."""
+        """Whether all partitions have answered and agree on the last cancel, so that the Logon may be answered."""
         return not self.unanswered and not self._lagging()
 
     @property
@@ -94,9 +100,10 @@ class SessionConnectionState:
         return latest is not None and latest.canceled_for >= self._fencing_token
 
     def completions(self, sequence_index: int, last_number: int, timed_out: bool = False) -> list[tuple[str, bytes]]:
-        """Return (partition, payload), once, for each partition that must complete a cancel done elsewhere.
+        """Return (partition, payload) for each partition that must repeat a cancel that another partition has made.
 
-        With `timed_out`, partitions that have not answered are included, so that the cancel precedes newer requests.
+        Each partition is returned only once per cancel. With `timed_out`, partitions that have not answered are
+        included, so that the cancel reaches them before any new request.
         """
         latest = self._latest()
         if latest is None:
@@ -112,7 +119,8 @@ class SessionConnectionState:
     def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> list[bytes]:
         """Return the disconnect records, which go to every partition.
 
-        Without a grace period, they include the cancel, so that the orders do not stay open until the next clock tick.
+        If there is no grace period, a second record has the orders canceled at once. Otherwise they would stay live
+        until the next clock tick.
         """
         settings, token = self._settings, self._fencing_token
         cancels = settings.cancels and (end is ConnectionEnd.LOST or settings.always)

@@ -78,7 +78,8 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
 """The record for a message of one of SINGLE_REQUEST_TYPES."""
 
-# Reports are rendered as FIX 4.4, which lacks H (sell undisclosed). A reject of 54=H has 54=7 (undisclosed).
+# Every valid Side(54), with the side to report for it. H (sell undisclosed) is reported as 7 (undisclosed), because
+# reports are rendered as FIX 4.4, which lacks H.
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _LIMIT = int(OrderType.LIMIT)
 _PRICED_TYPES = frozenset((_LIMIT, int(OrderType.STOP_LIMIT)))
@@ -120,7 +121,7 @@ _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (Tag.MASS_CANCEL_REQUEST_TYPE, {b"%X" % scope: scope for scope in range(1, 13)}),
     ORDER_MASS_STATUS_REQUEST: (Tag.MASS_STATUS_REQ_TYPE, {b"%d" % scope: scope for scope in range(1, 11)}),
 }
-"""The tag with the scope of a mass request, and a map from its FIX values to the integers stored in records."""
+"""By MsgType: the tag that holds a mass request's scope, and a map from its FIX values to the integers in records."""
 _REQUEST_IDENTIFIERS = (
     Tag.CL_ORD_ID,
     Tag.ORIG_CL_ORD_ID,
@@ -134,7 +135,10 @@ _REQUEST_IDENTIFIERS = (
 
 _SIDES = SupportedValues(RejectReason.UNSUPPORTED_SIDE, {b"%d" % side: side for side in Side})
 _ON_CLOSE_TYPES = {b"5": int(OrderType.MARKET), b"B": _LIMIT}
-"""Market on close and limit on close, with which FIX 4.2 expresses TimeInForce(59)=7."""
+"""The OrdType(40) values market on close and limit on close, each with its plain order type.
+
+FIX 4.2 uses them in place of TimeInForce(59)=7.
+"""
 _ORDER_TYPES = SupportedValues(
     RejectReason.UNSUPPORTED_ORDER_TYPE,
     {code.encode(): value for value, code in ORDER_TYPE_CODES.items()} | _ON_CLOSE_TYPES,
@@ -144,7 +148,8 @@ _ON_CLOSE_TIMES_IN_FORCE = SupportedValues(
 )
 _TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
 _IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
-# A live limit order is never IOC or FOK. Checking this here gives it precedence over price errors (rules.md).
+# The times in force that a replace of a limit order may have. A resting order is never IOC or FOK. The gateway checks
+# this, and not only the matcher, because this reject takes precedence over price errors (rules.md).
 _RESTING_TIMES_IN_FORCE = SupportedValues(
     RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if it not in _IMMEDIATE}
 )
@@ -235,13 +240,14 @@ class RequestConverter:
     ) -> tuple[str, SingleRequest | PossDupRequest] | SessionReject:
         """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
 
-        `reject_reason`, the outcome of admission, has the matcher reject an order or replace. The record goes to the
-        message's normal partition, so that a resend, which might pass admission, is recognized as already sequenced
-        (architecture, sessions). A possible duplicate stays flagged, so that the matcher can report the original.
-        A rejected cancel/replace keeps its terms, because the matcher still reduces or cancels an order beyond them.
+        `reject_reason` is set if an order or replace has failed admission, and the matcher then rejects it. The record
+        still goes to the message's normal partition. A resend might pass admission, and must be recognized there as
+        already sequenced (architecture, sessions). A rejected replace keeps its terms, because the matcher still
+        reduces or cancels an order that exceeds them.
 
-        The matcher rejects a resend older than `stale_after_s` seconds; 0 disables this. The session has checked that a
-        resend has OrigSendingTime(122).
+        A possible duplicate is wrapped in a PossDupRequest, so that the matcher can report on the original order. The
+        matcher rejects a resend that is older than `stale_after_s` seconds, unless that is 0. The FIX session has
+        already checked that a resend has OrigSendingTime(122).
         """
         msg_type, fields = message.msg_type, message.fields
         is_slow_path = isinstance(message, SlowPathRequest)
@@ -330,7 +336,10 @@ class RequestConverter:
     def _convert_order(
         self, home_partition: str, message: ApplicationMessage, route: ReplyRoute, unsupported: bytes | None
     ) -> tuple[str, SingleRequest] | SessionReject:
-        """Convert a NewOrderSingle(D). A limit order with a cached price and quantity needs no further Python call."""
+        """Convert a NewOrderSingle(D).
+
+        Checks are inlined for speed. A plain limit order whose price and quantity are cached calls no Python helper.
+        """
         fields = message.fields
         cl_ord_id, account, symbol = fields[Tag.CL_ORD_ID], fields.get(Tag.ACCOUNT), fields[Tag.SYMBOL]
         if fields[Tag.SIDE] not in _FIX_SIDES:
@@ -358,7 +367,8 @@ class RequestConverter:
         except InvalidTermError as error:
             partition = home_partition
             if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
-                # This may be a resend of an order that was valid before. The symbol's partition knows its ClOrdID.
+                # The instrument has changed, so this may be a resend of an order that was valid with the old tick or
+                # lot size. Send it to the symbol's partition, which would recognize its ClOrdID.
                 partition = self._listings[symbol].partition
             return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
         account_text = None if account is None else account.decode("latin-1")
@@ -371,7 +381,7 @@ class RequestConverter:
         return listing.partition, order
 
     def _validate_request(self, msg_type: bytes, fields: Fields) -> SessionReject | None:
-        """Validate the fields of a request that do not depend on the order."""
+        """Check a request's side and identifiers. These checks need no knowledge of the order that it refers to."""
         if fields[Tag.SIDE] not in _FIX_SIDES:
             return _WRONG_SIDE
         if reject := self._validate_lengths(fields, _REQUEST_IDENTIFIERS):
@@ -401,9 +411,10 @@ class RequestConverter:
         return None
 
     def _resolve_security_id(self, fields: Fields) -> None:
-        """Give a request with SecurityID(48) its instrument's Symbol(55). Raises InvalidTermError.
+        """Look up the instrument of a request's SecurityID(48), and set Symbol(55). Raises InvalidTermError.
 
-        Beside a symbol, an identifier is only a description if the venue cannot verify it.
+        If the request has a symbol too, the two must not contradict each other. An identifier that the venue cannot
+        verify is then ignored.
         """
         symbol = fields.setdefault(Tag.SYMBOL, _NO_SYMBOL)
         security_id, source = fields[Tag.SECURITY_ID], fields.get(Tag.SECURITY_ID_SOURCE, b"")
@@ -425,7 +436,7 @@ class RequestConverter:
             raise InvalidTermError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)
 
     def _find_symbol(self, kind: str, security_id: bytes) -> bytes | None:
-        """Return the symbol with an identifier. A listed instrument outranks a delisted one."""
+        """Return the symbol that has this identifier, or None. A listed instrument is preferred to a delisted one."""
         symbol, key = None, (kind, security_id.decode("latin-1"))
         for reference in self._references.values():
             holder = reference.state.identifiers.get(key)
@@ -442,15 +453,18 @@ class RequestConverter:
             return reject
         listing = self._find_listing(fields[Tag.SYMBOL])
         partition = self._partition_of(fields, home_partition if listing is None else listing.partition)
-        if message.msg_type == ORDER_STATUS_REQUEST:  # it has no reject, but is answered as one for an unknown symbol
+        # A status request has no reject record. It is answered as if its symbol were unknown.
+        if message.msg_type == ORDER_STATUS_REQUEST:
             return partition, structs.replace(_build_status_request(partition, message, route), symbol="[N/A]")
         return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
 
     def _find_listing(self, symbol: bytes) -> _Listing | None:
         """Look up a symbol's listing. Only known symbols are cached, so unknown ones use no memory.
 
-        A delisted symbol keeps a partition, which rejects orders and knows the earlier ones. While the gateway has read
-        only the second half of a move, two partitions list the symbol, and the old one rejects orders likewise.
+        A delisted symbol is still routed to its last partition, which rejects new orders and knows the earlier ones.
+
+        When an instrument moves to another partition, the gateway may read the new listing before the old delisting.
+        Both partitions then seem to list it. Either may be chosen, because the old partition just rejects the orders.
         """
         if listing := self._listings.get(symbol):
             return listing
@@ -472,7 +486,10 @@ class RequestConverter:
 def add_echo(
     partition: str, record: OrderStreamPayload, message: ApplicationMessage, tags: Sequence[bytes]
 ) -> OrderStreamPayload:
-    """Add the message's fields with these tags to an order or replace, or reject it if they are too long."""
+    """Copy the message's fields with the given `tags` into an order or replace, so that its reports echo them.
+
+    If the fields exceed ECHO_BYTES, return a record that has the matcher reject the request.
+    """
     echo, request = encode_echo(message.fields, tags), record.request if isinstance(record, PossDupRequest) else record
     if len(echo) <= ECHO_BYTES:
         if isinstance(request, NewOrder | ReplaceOrder):
@@ -491,7 +508,10 @@ def _build_too_long(tag: bytes) -> SessionReject:
 
 
 def _rank_listing(state: VenueState, symbol: str) -> tuple[bool, bool]:
-    """Rank a partition that lists a symbol above one that delisted it, and that above one from which it moved."""
+    """Return a sort key for choosing among the partitions that know a symbol. The highest key wins.
+
+    From best to worst: the symbol is listed there, it was delisted there, or it was moved away from there.
+    """
     delisting = state.delisted.get(symbol)
     return delisting is None, delisting is not None and delisting.moved_to is None
 
@@ -572,7 +592,7 @@ def _build_invalid_request(
         return InvalidReplace(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
     assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
     cl_ord_id, symbol = fields[Tag.CL_ORD_ID].decode("latin-1"), fields[Tag.SYMBOL].decode("latin-1")
-    # An admission reject is no ExecutionReport, and repeats nothing.
+    # An admission reject is not sent as an ExecutionReport, so it does not echo the quantity and prices.
     amounts = b"" if reject_reason in ADMISSION_REJECTS else _encode_amounts(fields)
     return InvalidOrder(
         sequence_index=message.sequence_index,

@@ -1,8 +1,11 @@
 """Parses the enumerated and decimal fields of orders and replaces, and their optional attributes. Sans-I/O.
 
-The matcher decides whether the options suit the order type, the time in force and the trading phase. They are parsed in
-two steps, because an unsupported instruction takes precedence over an invalid price or quantity, and other errors in
-options do not.
+The optional attributes, or *options*, are only parsed here. The matcher decides whether they suit the order type, the
+time in force and the trading phase.
+
+Options are parsed in two steps, to follow the precedence of rejects. `parse_instructions` runs before the price and
+quantity are parsed, because an unsupported instruction takes precedence over errors in those. `ValueParser.add_to` runs
+afterwards.
 """
 
 from collections.abc import Mapping
@@ -109,19 +112,22 @@ class UnitParser(dict[bytes | None, int]):
 
 
 lacks_options: Final = OPTION_TAGS.isdisjoint
-"""Return whether a message's fields include no optional attribute. There is no wrapper: this runs for every order."""
+"""Return whether a message's fields include no optional attribute.
+
+This is a bound method instead of a function, to save a Python call for every order.
+"""
 
 _SELF_TRADE_MODES: Final = {b"%d" % mode: mode for mode in SelfTradeMode}
 _SELF_TRADE_CODES: Final = {mode.name.lower(): code for code, mode in _SELF_TRADE_MODES.items()}
 _POST_ONLY: Final = b"6"
 _EXEC_INSTS: Final = frozenset((b"1", b"5", _POST_ONLY))
-"""Not held (1) and held (5) are instructions to a broker, and have no effect."""
+"""The accepted values of ExecInst(18). Not held (1) and held (5) are instructions to a broker, and are ignored."""
 _STOP_TYPES: Final = (b"3", b"4")
 _NO_OPTIONS: Final = OrderOptions()
 
 
 def list_default_fields(session: Session) -> list[tuple[bytes, bytes]]:
-    """Return the (tag, value) pairs that a session adds to its new orders unless they have the tag."""
+    """Return a session's default fields as (tag, value) pairs. Each is added to a new order that lacks the tag."""
     defaults = []
     if session.default_account is not None:
         defaults.append((Tag.ACCOUNT, session.default_account.encode("latin-1")))
@@ -164,7 +170,7 @@ class ValueParser:
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
     def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
-        """Add these to the instructions of an otherwise valid order or replace. Raises InvalidTermError."""
+        """Parse these fields of an order or replace, and return `options` with them added. Raises InvalidTermError."""
         min_qty = self._parse_min_qty(fields[Tag.MIN_QTY]) if Tag.MIN_QTY in fields else 0
         time = _parse_expire_time(fields[Tag.EXPIRE_TIME]) if Tag.EXPIRE_TIME in fields else 0
         date = _parse_expire_date(fields[Tag.EXPIRE_DATE]) if Tag.EXPIRE_DATE in fields else 0
@@ -194,7 +200,7 @@ class ValueParser:
         return self._stop_prices[fields[Tag.STOP_PX]]
 
     def _parse_max_floor(self, fields: Fields) -> int:
-        # Unlike StopPx, zero is not taken for an absent field: it asks for a hidden order.
+        # Unlike StopPx=0, MaxFloor=0 is rejected instead of ignored. It asks for a fully hidden order.
         max_floor, *others = {
             self._max_floors[fields[tag]] for tag in (Tag.MAX_FLOOR, Tag.DISPLAY_QTY) if tag in fields
         }

@@ -30,11 +30,17 @@ from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.owned_session import OwnedSession
 
 _ORDER_LIST_INTERVAL_NS = SECOND_NS
-"""The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""
+"""The least time between two lists of live orders, which a session can get at each Logon.
+
+The matcher never throttles these requests, so this interval limits the records that repeated Logons can cause.
+"""
 
 
 def list_recipients(session: Session) -> tuple[str, ...]:
-    """Return the names under which an order-entry session's streams are found: its participant and its mailbox."""
+    """Return the names that select an order-entry session's streams in a dispatcher.
+
+    The participant's name selects its user streams, and the name of its mailbox selects its news stream.
+    """
     if find_token_name(session.comp_id) is not None:  # the member API reads the news itself
         return (session.participant,)
     return session.participant, name_mailbox(session.participant)
@@ -45,7 +51,7 @@ class OrderReports:
 
     def __init__(self, session: SessionContext, owned: OwnedSession, orders: OrderStreams, dates: TradeDates) -> None:
         self.is_order_list_due = False
-        """True until the list of live orders that follows a Logon has been requested."""
+        """Whether the list of live orders for the current Logon has yet to be requested."""
         self._session = session
         self._owned = owned
         self._orders = orders
@@ -58,7 +64,7 @@ class OrderReports:
         return self._recipients
 
     def is_held(self, stream: ReportStream) -> bool:
-        """Hold a partition's reports after its part of the Logon's order list, until the list is complete."""
+        """Return whether a partition has finished its part of the Logon's order list, and must wait for the others."""
         return self._mass_requests.awaits_order_list and self._mass_requests.has_listed(stream.symbol_partition_name)
 
     def awaits_responses(self) -> bool:
@@ -138,7 +144,7 @@ class OrderReports:
             self._orders.on_connection_state(stream.symbol_partition_name, record)
             return
         if delivery.is_requeued(stream.name, position):
-            return  # counted before a reset, which requeues the original response
+            return  # This record was processed before a sequence reset. Its response is requeued as a stored message.
         response = self._mass_requests.on_record(stream.symbol_partition_name, record, now.monotonic)
         if response is not None:
             delivery.send_summary(stream, record.cause, response, now)
@@ -148,7 +154,7 @@ class OrderReports:
 
     def send_partial_responses(self, delivery: ReportDelivery, now: Instant) -> None:
         """Send one partial response for each mass request that has timed out."""
-        if delivery.is_catching_up():  # the partitions' responses may be in the backlog
+        if delivery.is_catching_up():  # do not time out: the responses may be waiting in the backlog
             self._mass_requests.restart_timeouts(now.monotonic)
         for response in self._mass_requests.overdue(now.monotonic):
             self._owned.fix.send_stored(*response, now)

@@ -31,8 +31,9 @@ log = logger()
 class SavedState(msgspec.Struct, array_like=True):
     """The `application_state` of an order-entry session.
 
-    `cancel_on_disconnect`: whether the last connection had it enabled.
-    `mass_requests`: the encoded open requests, as of the inbound message `as_of`, a sequence index and MsgSeqNum.
+    - `cancel_on_disconnect`: whether the last connection had cancel on disconnect enabled.
+    - `mass_requests`: the open mass requests, encoded.
+    - `as_of`: the sequence index and MsgSeqNum of the last inbound message when `mass_requests` was saved.
     """
 
     cancel_on_disconnect: bool = False
@@ -63,7 +64,7 @@ class OrderStreams:
         """MsgSeqNums above `settled_inbound_seq_num` that are already in a stream. They are skipped if resent."""
         self.mass_requests = MassRequests(entry.comp_id, mass_timeout_s)
         self.connection_state: SessionConnectionState | None = None
-        """Set if the session uses cancel on disconnect."""
+        """Tracks the connection for cancel on disconnect. None if neither it nor the previous connection uses that."""
         self._owned = owned
         self._saved = SavedState.decode(owned.application_state)
         self._stream = order_stream(entry.participant, entry.comp_id)
@@ -76,7 +77,7 @@ class OrderStreams:
 
     @property
     def had_cancel_on_disconnect(self) -> bool:
-        """Whether the last connection had it enabled. `begin_connection` replaces this."""
+        """Whether the previous connection had cancel on disconnect. Valid only until `begin_connection` is called."""
         return self._saved.cancel_on_disconnect
 
     async def claim(self, partitions: Sequence[str]) -> None:
@@ -121,7 +122,9 @@ class OrderStreams:
         """Find the requests that the previous owner sequenced, and complete its mass requests."""
         recent = {name: await self._read_sequenced_requests(name, self.writers[name]) for name in self.writers}
         self.sequenced = {request.msg_seq_num for records in recent.values() for request in records}
-        if self.sequenced:  # the previous owner may have died before it could journal this
+        # Requests in the current sequence show that the client knows of the last reset. The previous owner may have
+        # died before it could journal that.
+        if self.sequenced:
             self._owned.fix.confirm_reset()
         self.mass_requests.restore(self._saved.mass_requests, instant().monotonic)
         sequence_index, seq_num = self._saved.as_of
@@ -130,10 +133,13 @@ class OrderStreams:
     async def _complete_mass_requests(
         self, journalled_seq_num: int, recent: Mapping[str, Sequence[SessionRecord]]
     ) -> None:
-        """Publish partly delivered mass requests to their remaining partitions, ahead of any newer request.
+        """Complete the mass requests that the previous owner published to only some of their target partitions.
 
-        They must be durable before the Logon is answered, because recovery does not look back past a reset. Requests up
-        to `journalled_seq_num` that are not in `mass_requests` have already been answered.
+        Each is published to its remaining targets, ahead of any newer request. This waits until they are durable. The
+        Logon may reset the sequence numbers, and a later recovery would not look for requests from before that reset.
+
+        Requests after `journalled_seq_num` are also tracked as open. An earlier request is either in `mass_requests`
+        already, or has been answered.
         """
         missing: set[str] = set()
         reached: dict[MassCancel | MassStatusRequest, set[str]] = {}
