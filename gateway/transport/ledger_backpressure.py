@@ -39,9 +39,15 @@ GUARANTEED_REQUESTS = 250
 BACKLOG_CHECK_MS = 100
 """The interval between checks while `has_backlog` or `is_behind`."""
 _TARGET_LAG_MS = 500
-"""A withdrawal waits four times as long for its recall, whose response must also pass the ledger's queue."""
+"""How far the ledger may be behind.
+
+A withdrawal waits four times as long for the response to its recall, which must also pass the ledger's queue.
+"""
 _STOPPED_AFTER_LAGS = 5
-"""The ledger counts as stopped after this many target lags without a transaction. A busy one writes in long batches."""
+"""The number of target lags without a transaction after which the ledger counts as stopped.
+
+It is several, because a busy ledger writes its transactions in batches with long gaps between them.
+"""
 _BEHIND_FOR_LAGS = 3
 """For how many target lags the ledger still counts as behind after it was last seen to lag.
 

@@ -284,7 +284,7 @@ class Peer(asyncio.Protocol):
 
         Returns whether frames now wait for `write_queued`.
         """
-        if self._paused or self._transport is None or subscription.deferred or subscription.is_resting:
+        if self._paused or self._transport is None or subscription.deferred or subscription.awaits_interval:
             return False
         try:
             frames = subscription.next_frames(self._sequencer.log.reader, self._delivery_budget)
@@ -298,17 +298,17 @@ class Peer(asyncio.Protocol):
             self.write_queued()  # write now, so that a full socket pauses the peer's other subscriptions too
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
         elif frames and subscription.interval_ms:
-            self._rest(subscription)
+            self._wait_for_interval(subscription)
         return bool(self._queued)
 
-    def _rest(self, subscription: ServedSubscription) -> None:
+    def _wait_for_interval(self, subscription: ServedSubscription) -> None:
         """Pause a subscription until the end of its delivery interval."""
-        subscription.is_resting = True
+        subscription.awaits_interval = True
         loop = asyncio.get_running_loop()
-        loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._end_rest, subscription)
+        loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._end_interval, subscription)
 
-    def _end_rest(self, subscription: ServedSubscription) -> None:
-        subscription.is_resting = False
+    def _end_interval(self, subscription: ServedSubscription) -> None:
+        subscription.awaits_interval = False
         if not self._sequencer.subscriptions.is_standby(subscription):  # a standby waits for the next progress update
             self._resume_delivery(subscription)
 
@@ -324,7 +324,7 @@ class Peer(asyncio.Protocol):
         behind = [
             each
             for each in self._subscriptions.values()
-            if each.sent_position < each.appender.levels[SEQUENCED] and not each.is_resting
+            if each.sent_position < each.appender.levels[SEQUENCED] and not each.awaits_interval
         ]
         # Send the blocks before the durable ends. A standby that knew its output to be durable already would not
         # publish it, and the two replicas would never be compared.

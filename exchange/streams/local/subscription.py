@@ -69,7 +69,7 @@ class ServedSubscription:
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
-    is_resting: bool = False
+    awaits_interval: bool = False
     """Whether delivery is paused until the next delivery interval, because a batch was sent in this one."""
     _ignored: frozenset[int] = frozenset()
     _numbers: frozenset[int] = frozenset()
