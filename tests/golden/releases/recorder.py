@@ -190,7 +190,7 @@ async def trade_after_move(venue: RunningVenue) -> None:
     await replace(crux, "MOVES", "WRONG-IN-ITSELF", "sell 5 109", "|58=SAFE_MODE", "111=9|")
     await replace(crux, "MOVES", "DURING-SAFE-MODE", "sell 4 109", "|58=SAFE_MODE")
     admin(venue, "leave-safe-mode --confirm")
-    await enter(bolt, "AFTER-THE-MOVE", "buy 4 109")
+    await enter(bolt, "TAKES-THE-MOVED-OFFER", "buy 4 109")
     await bolt.until("|39=2|")
     await crux.log_off()
     await bolt.log_off()
@@ -214,6 +214,9 @@ def use_additions(data: Path, config: Path) -> RunningVenue:
         asyncio.run(trade_before_move(venue))
     with running_venue(move_to_cluster_and_back(data, config), config, None, "--safe-mode") as venue:
         asyncio.run(trade_after_move(venue))
+        venue.wait_for_events(
+            "segment archived"
+        )  # the move has written plain segments, and the backup needs both kinds
         venue.wait_until_healthy()
     return venue
 

@@ -126,7 +126,7 @@ def test_an_author_has_used_sudo(records: list[object]) -> None:
 def test_an_order_trades_after_a_move(backup: Path, events: list[str]) -> None:
     formats = (block_format for block_format, _, _, count, _ in read_blocks(backup / "log") if count)
     assert [block_format for block_format, _ in groupby(formats)] == [2, 1]
-    assert events[-2:] == ["AFTER-THE-MOVE OrderAccepted 4", "trade 4 at 10900"]
+    assert events[-2:] == ["TAKES-THE-MOVED-OFFER OrderAccepted 4", "trade 4 at 10900"]
 
 
 def test_an_auditor_reads_moved_blocks_after_retention(backup: Path) -> None:
