@@ -216,7 +216,7 @@ def use_additions(data: Path, config: Path) -> RunningVenue:
         asyncio.run(trade_after_move(venue))
         venue.wait_for_events(
             "segment archived"
-        )  # the move has written plain segments, and the backup needs both kinds
+        )  # a move writes no archives, and the backup needs some
         venue.wait_until_healthy()
     return venue
 
