@@ -30,7 +30,10 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
     "time_in_force": _names_of(order_entry.TimeInForce),
     "scope": _names_of(order_entry.MassScope),
 }
-"""Enum member names, by field name and value, for the fields that may also hold an unsupported value."""
+"""The names of enum members, by field name and value.
+
+These fields are decoded as plain numbers, because a member may send a value that the venue does not support.
+"""
 _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
 """The fields whose bytes are FIX fields."""
 TIME_FIELDS = ("expire_time", "closes_at", "settles_at", "read_at")
@@ -38,9 +41,13 @@ TIME_FIELDS = ("expire_time", "closes_at", "settles_at", "read_at")
 UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
-"""Shown instead of a join code, and of the hash of a password or a token, which would allow offline guessing."""
+"""The placeholder for a secret: a join code, or the hash of a password or token. A hash allows offline guessing."""
 _FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
-"""A cell that begins like a formula (CWE-1236), or with the escape itself. Some locales split cells at semicolons."""
+"""Matches the start of a CSV cell that a spreadsheet could run as a formula (CWE-1236).
+
+It also matches a leading apostrophe, which is the escape character. A semicolon counts as the start of a cell, because
+some locales use it as the separator.
+"""
 
 
 def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
@@ -60,7 +67,7 @@ def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
 
 def _describe_struct(struct: msgspec.Struct) -> dict[str, object]:
     fields = {name: _describe_value(name, value) for name, value in msgspec.structs.asdict(struct).items()}
-    if isinstance(struct, Projected):  # in hex, the record would show its hash
+    if isinstance(struct, Projected):  # decode the inner record, because its hex could reveal a password hash
         kind, inner = describe_payload(struct.record)
         fields["record"] = {"kind": kind} | inner
     return fields
@@ -70,7 +77,7 @@ def _describe_value(name: str, value: object) -> object:
     """Convert the value of field `name` to types that JSON supports."""
     if name in ("password_hash", "token_hash", "join_code"):
         return HIDDEN
-    if isinstance(value, KillScope):  # as a number, it would be shown as the MassScope of the same field name
+    if isinstance(value, KillScope):  # `value_text` would take a number in a field named `scope` for a MassScope
         return value.name.lower()
     if isinstance(value, Payload):
         return {"kind": value.kind.name.lower()} | _describe_struct(value)
@@ -144,7 +151,7 @@ def printable(text: str) -> str:
 
 
 def escape_cell(text: str) -> str:
-    """Make a CSV cell inert: escape control characters, and put an apostrophe before a possible formula."""
+    """Make a CSV cell safe to open: escape control characters, and put an apostrophe before a possible formula."""
     return escape_formulas(printable(text))
 
 
@@ -187,7 +194,7 @@ def fee_text(fee: Fee) -> str:
 
 
 def find_fee_currency(fee: Fee) -> str | None:
-    """Return a fee's asset as a currency code for members, or None if it has other than letters and digits."""
+    """Return a fee's asset as a currency code for members, or None if the asset's name is not alphanumeric."""
     return fee.asset if fee.asset.isalnum() else None
 
 

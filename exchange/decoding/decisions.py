@@ -20,7 +20,7 @@ from exchange.streams.api import History, ReadRun, StreamClient
 
 
 class VersionRange(NamedTuple):
-    """`version` processes the input from position `first` to the start of the next range."""
+    """The input that one decoder version processes: from position `first` to the start of the next range."""
 
     first: End
     version: str
@@ -50,7 +50,7 @@ class Decisions(NamedTuple):
         return next((entry.version for entry in reversed(self.version_ranges) if entry.first <= position), None)
 
     def could_reach(self, version: str, end: int) -> bool:
-        """Return whether a replica of `version` could have applied the input up to `end` before it was replaced."""
+        """Return whether `version` could have applied the input up to `end`, because it was not replaced before that."""
         ranges = self.version_ranges
         if not ranges or ranges[-1].version == version:
             return True
@@ -86,7 +86,10 @@ def logged_decisions(log: History, kind: str, partition: str) -> Decisions:
 
 
 class DecisionsReader:
-    """After `read`, `history` lists the durable decisions in order. `on_decision` is called for each later one."""
+    """Reads the operator's decisions from the command partition, and follows new ones.
+
+    Once `read` has returned, `history` has the durable decisions in order. `on_decision` is called for each later one.
+    """
 
     def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[PairDecision], None]) -> None:
         self._client = client
@@ -113,7 +116,7 @@ class DecisionsReader:
     def on_records(self, run: ReadRun) -> None:
         """Store durable decisions, skipping any that a new epoch delivers again."""
         if run.stream != STREAM:
-            return  # stream bindings
+            return  # the records that assign numbers to stream names
         for payload in run.payloads[max(0, len(self.history) - run.first) :]:
             decision = decode_decision(payload)
             self.history.append(decision)

@@ -1,7 +1,7 @@
 """The contract of a decoder: its methods, the parts of its state, and its declaration (architecture, decoders).
 
-Much of a state may be append-only. It is split into parts that never change once full, so each is encoded and published
-once and later snapshots refer to it.
+A snapshot consists of named parts. Append-only state, such as past trades, can be split into parts that never change
+once they are full. Each of these is encoded and published only once, and later snapshots refer to it.
 
 Hosting, access, config checks, audit and monitoring are derived from the declaration, a `DecoderSpec`.
 """
@@ -21,11 +21,10 @@ ANY_SOURCE = "*"
 
 
 class Part(NamedTuple):
-    """One part of a snapshot.
+    """One part of a snapshot, with a `name` that is unique within that snapshot.
 
-    `name` is unique within the snapshot. An `immutable` part has the same bytes in every snapshot of the same history
-    that contains it, even after a restore. `encode` computes the canonical bytes on demand, and is valid until the
-    decoder applies its next record.
+    An `immutable` part has the same bytes in every later snapshot that contains it, even after a restore. `encode`
+    computes the canonical bytes on demand. It may be called only until the decoder applies its next record.
     """
 
     name: str
@@ -36,11 +35,15 @@ class Part(NamedTuple):
 class Decoder(Protocol):
     """A deterministic function of its input partition (architecture, rule 1).
 
-    It must not use a clock, randomness, files, the network, logging, floats or hash order.
+    It must not use a clock, randomness, files, the network, logging, floats or hash order. tests/laws checks these laws
+    for every decoder:
 
-    tests/laws checks these laws for every decoder: replays give equal output; restoring at k and reading the rest
-    equals never stopping; `snapshot(restore(s)) == s`; an immutable part never changes; bytes do not depend on
-    PYTHONHASHSEED; `apply` never raises.
+    - Every replay gives the same output.
+    - Restoring a snapshot and reading on gives the same result as never having stopped.
+    - `snapshot(restore(s)) == s`.
+    - An immutable part never changes.
+    - No bytes depend on PYTHONHASHSEED.
+    - `apply` never raises.
     """
 
     @property
@@ -82,9 +85,11 @@ class Decoder(Protocol):
     ) -> Outputs:
         """Return the output for a quarantined record: usually only a reject to its sender.
 
-        Called instead of `apply`. It must not raise, and should run as little as possible of the code that the record
-        may crash. It may change state only to record the reject, such as by counting it, or to stop using state that
-        is wrong without the record, as a matcher does with a credit budget.
+        This is called instead of `apply`. It must not raise, so it should avoid the code that the record may crash. It
+        may change the state for only two reasons:
+
+        - To record the reject, for example by counting it.
+        - To stop using state that is wrong without the record. A matcher does this with a credit budget.
         """
 
     def snapshot(self) -> Iterator[Part]:
@@ -112,9 +117,10 @@ class SnapshotMode(Enum):
 class OutputStreams:
     """Streams that a decoder writes.
 
-    In `pattern`, `{source}` is the name of the input partition and `*` matches one part of a name between slashes.
-    `into` is every partition of a kind, one partition by name, or None for the input partition. An `optional` stream
-    is empty in most venues, so the audit lists it only once it has records.
+    - `pattern` matches the streams' names. `{source}` stands for the name of the input partition, and `*` matches one
+      part of a name between slashes.
+    - `into` selects the target: all partitions of a kind, one partition by name, or None for the input partition.
+    - An `optional` stream is empty in most venues, so the audit lists it only once it has records.
     """
 
     pattern: str
@@ -130,7 +136,7 @@ class DecoderSpec:
     factory: Callable[[str], Decoder]
     """Creates a decoder in its initial state, given the name of its input partition."""
     input: PartitionKind | str
-    """Every partition of a kind, or one partition by name."""
+    """The partitions on which the decoder runs: all partitions of a kind, or one partition by name."""
     outputs: tuple[OutputStreams, ...]
     read_level: ReadLevel = ReadLevel.DURABLE
     max_interval_ms: int | None = 0
@@ -140,9 +146,10 @@ class DecoderSpec:
     """
     snapshot_mode: SnapshotMode = SnapshotMode.IN_PROCESS
     required: bool = True
-    """Whether a venue with its input and output partitions must run it.
+    """Whether a venue must run this decoder, provided that it has the decoder's input and output partitions.
 
-    Health is `failed` while a required pair is down, except that a market can trade without clearing.
+    Health is `failed` while both replicas of a required decoder are down. The clearing decoders are an exception,
+    because a market can trade without them.
     """
 
     def limit_interval(self, venue_interval_ms: int) -> int:
@@ -150,7 +157,7 @@ class DecoderSpec:
         return venue_interval_ms if self.max_interval_ms is None else min(venue_interval_ms, self.max_interval_ms)
 
     def __post_init__(self) -> None:
-        # A new epoch may discard input that is not yet durable, but not its effects in another partition
+        # A crash can lose input that is not yet durable, while its effects in another partition would survive
         # (architecture, rule 3).
         if self.read_level is ReadLevel.SEQUENCED and self.writes_other_partitions:
             raise ValueError(f"{self.kind}: read_level is SEQUENCED, but it writes to another partition; use DURABLE")
@@ -165,14 +172,14 @@ class DecoderSpec:
         return _selects(self.input, partition)
 
     def output_patterns(self, target: str, source: str = ANY_SOURCE) -> tuple[str, ...]:
-        """Return the patterns of the streams in partition `target` that the pair on partition `source` writes."""
+        """Return the patterns of the streams that the decoder writes in partition `target` when it reads `source`."""
         own = self.input if source == ANY_SOURCE else source
         return tuple(
             output.pattern.format(source=source) for output in self.outputs if _selects(output.into or own, target)
         )
 
     def writes(self, target: str, stream: str, source: str = ANY_SOURCE) -> bool:
-        """Return whether the pair on partition `source` writes `stream` in partition `target`."""
+        """Return whether the decoder writes `stream` in partition `target` when it reads partition `source`."""
         return any(
             stream.count("/") == pattern.count("/") and fnmatchcase(stream, pattern)
             for pattern in self.output_patterns(target, source)

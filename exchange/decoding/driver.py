@@ -31,7 +31,7 @@ _PROGRESS_INTERVAL_NS = 200_000_000
 
 
 class _RecordInterrupted(BaseException):
-    """Unwinds a decoder in the middle of a record. It is no Exception, so that the decoder cannot handle it."""
+    """Aborts a decoder in the middle of a record. As a BaseException, it passes the decoder's `except Exception`."""
 
     def __init__(self, record: RecordInProgress) -> None:
         super().__init__(record)
@@ -39,21 +39,24 @@ class _RecordInterrupted(BaseException):
 
 
 class DecoderDriver:
-    """One replica of a decoder.
+    """Runs one replica of a decoder: feeds it its input, publishes its output and takes its checkpoints.
 
-    It may write to its input partition from the live edge. Output to other partitions must come from durable input
-    (architecture, rule 3). `clients` maps each partition to the client of its sequencer. Reading begins at `start`.
-    `interval_ms` is the delivery interval of the input, or 0 for none. `on_progress` is called a few times per second
-    while records are applied, even if one delivery blocks the event loop.
+    Reading begins when `start` is called. Output to the input partition may come from input that is not durable yet.
+    Output to other partitions must come from durable input (architecture, rule 3).
 
-    Retention waits for the checkpoints of every replica, so an idle one must keep taking them. The streams for which
-    `has_ticks` is true therefore advance the checkpoint schedule even if the decoder does not read them, and a
-    snapshot part is reused only for as many checkpoints as an idle replica takes in `history_s`.
+    - `clients` maps each partition to the client of its sequencer.
+    - `interval_ms` is the delivery interval of the input, or 0 for none.
+    - `on_progress` is called a few times per second while records are applied, even if the event loop is blocked.
+
+    Retention cannot remove records that a replica's checkpoints still need, so an idle replica must not hold it back:
+
+    - The streams for which `has_ticks` is true advance the checkpoint schedule, even if the decoder does not read them.
+    - An unchanged snapshot part is written again at least every `history_s`, so that its old copy can be removed.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
-    that record until the operator intervenes, and the process keeps running its other roles. Any other exception also
-    stops only this replica, until its process is restarted. A record that is interrupted stops it like a crash, and
-    `on_interrupted` is called.
+    that record until the operator intervenes, and the process keeps running its other roles. An interrupted record
+    stops the replica in the same way, and `on_interrupted` is called. Any other exception also stops only this replica,
+    until its process is restarted.
     """
 
     def __init__(
@@ -72,7 +75,7 @@ class DecoderDriver:
     ) -> None:
         self.on_interrupted: Callable[[], None] = lambda: None
         self._applying: tuple[ReadRun, int] | None = None
-        """The run that is being applied, and the number of the runner's outputs before it."""
+        """The run that is being applied, and the length of `Runner.outputs` when it began. See `find_record`."""
         self.partition = partition
         self._tag = tag
         self._level = level
@@ -123,7 +126,10 @@ class DecoderDriver:
         )
 
     def _wants(self, stream: str) -> bool:
-        """Select the streams to receive. Both engines ask before they deliver a stream, which fills `_unread_ticks`."""
+        """Return whether to receive a stream. Note it in `_unread_ticks` if it is needed only for its ticks.
+
+        Both engines call this before they deliver a stream, so `on_records` can rely on `_unread_ticks`.
+        """
         if self.decoder.reads(stream):
             return True
         if self._has_ticks(stream):
@@ -142,11 +148,14 @@ class DecoderDriver:
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Note the output that the input partition already has. Computing it again is a replay."""
+        """Note the current ends of the streams. The replica is replaying until its output has reached them."""
         self._subscribed_ends = ends
 
     def live_end(self, stream: str) -> int | None:
-        """Return the computed end of an output stream in the input partition, or None while stopped or replaying it."""
+        """Return the end that this replica has computed for an output stream in its input partition.
+
+        Returns None while the replica is stopped, or is still replaying output that the stream already has.
+        """
         if self._stopped or self._subscribed_ends is None:
             return None
         end = self._runner.cut_at(Position(self._runner.applied)).emitted.get((self.partition, stream), 0)
@@ -205,9 +214,10 @@ class DecoderDriver:
         return RecordInProgress(self.decoder.kind, self.partition, run.position + index, run.stream)
 
     def interrupt(self, record: RecordInProgress) -> None:
-        """Abandon the record that `find_record` has just returned. Call this from a signal handler: it raises."""
+        """Abort the record that `find_record` has just returned, by raising. Call this only from a signal handler."""
         self._applying = None
-        # First, so that nothing is published even if the exception is lost, as it would be in a finalizer.
+        # Stop the replica before raising. Python ignores an exception inside a finalizer, and the replica must publish
+        # nothing even then.
         self.stop_applying(f"was interrupted in {record}; restart its process")
         raise _RecordInterrupted(record)
 
@@ -270,7 +280,7 @@ class DecoderDriver:
         self._publish()
 
     def on_level(self, end: End) -> None:
-        """Record that the input level has reached `end`, and publish the output of the blocks just read."""
+        """Note that the input is available up to `end`, and publish the output of the blocks just read."""
         if end > self._input_end:
             self._input_end = end
         self._received_ns = time.monotonic_ns()

@@ -1,10 +1,10 @@
-"""The runner core: a decoder, its input position, its record count for each output stream, and their cuts. Sans-I/O.
+"""Runs a decoder, and tracks its input position and the record count of each output stream. Sans-I/O.
 
-asyncio drives it in production, and tests drive it directly. Cold start, restart and recovery share one code path:
-create the decoder, restore the snapshot if there is one, and read forward.
+`DecoderDriver` drives a runner in production, and tests drive it directly. Cold start, restart and recovery share one
+code path: create the decoder, restore the snapshot if there is one, and read forward.
 
-Quarantine makes every reader skip a record that crashes a decoder in the same way. Replicas, auditors and tools must
-all wrap their decoders with `under_quarantine`. Otherwise they would derive different output from the record.
+A record that crashes a decoder can be quarantined, and every reader must then skip it in the same way. Replicas,
+auditors and tools must all wrap their decoders with `under_quarantine`, or they would compute different output.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -25,7 +25,7 @@ _NO_DESTINATION: Destination = ("", "")
 
 @dataclass(frozen=True, slots=True)
 class CheckpointLimits:
-    """Checkpoint intervals. Whichever is reached first applies, which bounds the replay after a restart."""
+    """The intervals between checkpoints, which bound the replay after a restart. Either one triggers a checkpoint."""
 
     checkpoint_records: int = 200_000
     """Input positions between checkpoints. A higher value means fewer snapshots but longer restarts."""
@@ -34,16 +34,17 @@ class CheckpointLimits:
 
 
 class Cut(NamedTuple):
-    """The decoder has applied all input below `end`. `emitted` is the resulting record count of each output stream."""
+    """A point between two records: all input below `end` is applied, and `emitted` counts each stream's output."""
 
     end: End
     emitted: Mapping[Destination, int]
 
 
 class CutSchedule:
-    """Schedules a cut between two input runs whenever the position or time crosses a multiple of its interval.
+    """Decides when a checkpoint is due: whenever the position or the time crosses a multiple of its interval.
 
-    The schedule depends only on the input, so replicas cut at the same positions and their snapshots can be compared.
+    The cut always falls between two runs of input. The schedule depends only on the input, so both replicas cut at the
+    same positions, and their snapshots can be compared.
     """
 
     def __init__(self, records: int, interval_s: int) -> None:
@@ -63,7 +64,7 @@ class CutSchedule:
 
 
 class Output(msgspec.Struct, frozen=True, gc=False):
-    """Records for one stream. `first` is the number of records emitted to it before (architecture, rule 2)."""
+    """Output records for one stream. `first` is the stream position of the first of them (architecture, rule 2)."""
 
     destination: Destination
     first: StreamPosition
@@ -85,7 +86,8 @@ class DecoderCrashedError(Exception):
 def apply_run(decoder: Decoder, run: ReadRun, outputs: list[Outputs]) -> None:
     """Apply records in order, and append one entry per record to `outputs`. Replicas, auditors and tools all use this.
 
-    Raises DecoderCrashedError for a record that the decoder cannot apply. `outputs` then has those of the earlier ones.
+    Raises DecoderCrashedError for a record that the decoder cannot apply. `outputs` then has the output of the records
+    before it.
     """
     apply, stream, event_time, sequencing_time = decoder.apply, run.stream, run.event_time, run.sequencing_time
     offset = run.first - run.position
@@ -106,7 +108,7 @@ class Runner:
         """The end of the applied input, including streams that the decoder does not read. The driver advances it."""
         self.emitted: dict[Destination, int] = {}
         self.outputs: list[Outputs] = []
-        """The output of each record since the last `_collect`, which sorts it into `_collected`."""
+        """The output of each record since the last `_collect`, which groups it by destination in `_collected`."""
         self._collected: dict[Destination, list[bytes]] = {}
 
     def resume(self, cut: Cut, parts: Mapping[str, bytes]) -> None:
@@ -169,7 +171,11 @@ def under_quarantine(decoder: Decoder, positions: Collection[int]) -> Decoder:
 
 
 class _QuarantineWrapper:
-    """After the last quarantined position, `apply` is rebound to the decoder's own, which removes the overhead."""
+    """A decoder that rejects the quarantined records, and passes all others to the wrapped decoder.
+
+    After the last quarantined position, `apply` is replaced by the wrapped decoder's method, so the check costs
+    nothing.
+    """
 
     def __init__(self, decoder: Decoder, positions: Collection[int]) -> None:
         self._decoder = decoder

@@ -1,7 +1,7 @@
 """A bounded window of a symbol partition's latest trades, which decoders keep for busts and corrections.
 
-An entry is an opaque payload that only the owner decodes. Full pages are immutable snapshot parts, so a
-snapshot writes each entry once.
+Each trade is an *entry*: bytes that only the decoder that stored them can interpret. Entries are grouped in pages. A
+full page is *closed*, and becomes an immutable snapshot part, so later snapshots need not write it again.
 """
 
 from bisect import bisect_left
@@ -19,7 +19,7 @@ PAGE = 512
 """Entries per snapshot page. Changing it changes the snapshot format."""
 
 TradeKey = tuple[int, int]
-"""A trade's cause and number. Keys ascend in the order of the trades."""
+"""The key of a trade: its cause, and its number. A later trade has a higher key."""
 
 
 class TradePage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -29,7 +29,7 @@ class TradePage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     entries: list[bytes] = []
 
     def newest_first(self) -> Iterator[tuple[str, bytes]]:
-        """Iterate over each symbol with its entry."""
+        """Iterate over the entries as (symbol, entry), newest first."""
         return zip(reversed(self.symbols), reversed(self.entries), strict=True)
 
 
@@ -49,8 +49,9 @@ class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
 class TradeWindow:
     """The last `limit` entries, in the order of their keys.
 
-    Entries are indexed from 0. The newest entry that has left the window is still stored, to tell an old key from an
-    unknown one. Entries are dropped a page at a time, and passed to `on_drop`.
+    Each entry has an index, counted from 0 for the first one ever added. Old entries are dropped a page at a time, and
+    passed to `on_drop`. At least one entry from before the window stays stored, so that the caller can tell a trade
+    that is too old from one that never existed (`last_forgotten`).
     """
 
     __slots__ = ("_earliest_start", "_first_page", "_name", "_on_drop", "_pages", "_read_key", "_unpaged", "limit")
@@ -63,13 +64,13 @@ class TradeWindow:
         self._on_drop = on_drop
         self.limit = REMEMBERED_TRADES
         self._earliest_start = 0
-        """The index at which the window started when the limit last changed."""
+        """The index of the window's first entry when the limit last changed. The window never extends back past it."""
         self._first_page = 0
         self._pages: list[bytes] = []
         self._unpaged = TradePage()
 
     def add(self, symbol: str, entry: bytes) -> None:
-        """Append an entry whose key is the highest."""
+        """Append an entry. Its key must be higher than all earlier keys."""
         unpaged = self._unpaged
         unpaged.symbols.append(symbol)
         unpaged.entries.append(entry)
@@ -80,7 +81,7 @@ class TradeWindow:
             self._drop_pages()
 
     def set_limit(self, limit: int) -> None:
-        """Change the size. A higher limit brings no entry back."""
+        """Change the size of the window. A higher limit does not bring back entries that have left it."""
         self._earliest_start, self.limit = self._start, limit
         self._drop_pages()
 
@@ -95,19 +96,19 @@ class TradeWindow:
         return self._entry_at(index) if index < self._end and self._key_at(index) == key else None
 
     def search(self, fragment: bytes) -> Iterator[bytes]:
-        """Yield the stored entries that contain some bytes, newest first. Some may have left the window."""
+        """Yield the stored entries that contain `fragment`, newest first. Some may be older than the window."""
         yield from (entry for entry in reversed(self._unpaged.entries) if fragment in entry)
         for page in reversed(self._pages):
             if fragment in page:
                 yield from (entry for entry in reversed(_decode_page(page).entries) if fragment in entry)
 
     def newest_first(self) -> Iterator[tuple[str, bytes]]:
-        """Iterate over each stored entry with its symbol. Some may have left the window."""
+        """Iterate over the stored entries as (symbol, entry), newest first. Some may be older than the window."""
         pages = chain([self._unpaged], map(_decode_page, reversed(self._pages)))
         return chain.from_iterable(page.newest_first() for page in pages)
 
     def select(self, symbol: str) -> Iterator[bytes]:
-        """Iterate over the stored entries of an instrument, newest first. Some may have left the window."""
+        """Iterate over the stored entries of an instrument, newest first. Some may be older than the window."""
         return (entry for own_symbol, entry in self.newest_first() if own_symbol == symbol)
 
     def state(self) -> WindowSnapshot:

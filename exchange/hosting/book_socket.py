@@ -1,9 +1,10 @@
-"""The book socket, on which a matcher replica reports the present book of one instrument.
+"""The book socket, on which a matcher replica reports the current book of one instrument.
 
 The socket is `<data>/run/<process>.<partition>.sock`, mode 0600. A client sends a symbol in one write, and reads a
 PresentBook as JSON until EOF. The reply is empty if the replica cannot answer now.
 
-Market data has the levels too, but it is optional, and must not know hidden quantity or stops.
+The market data feed cannot replace this socket. A venue need not run it, and it must not reveal hidden quantity or stop
+orders.
 """
 
 import asyncio
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from exchange.matching.matcher import Matcher
 
 MAX_CONNECTIONS = 8
-"""The requests that may be open at once. They are answered one at a time."""
+"""The most connections that may be open at once. Their requests are answered one at a time."""
 _REQUEST_BYTES, _REQUEST_TIMEOUT_S = 1024, 2.0
 _PART = "book"
 
@@ -51,9 +52,9 @@ class PriceLevel(Struct, frozen=True):
 class BookView(Struct, frozen=True, omit_defaults=True):
     """The book after all records below `position`, best prices first. This is the `--json` output.
 
-    The levels have displayed quantity, as in market data. `hidden_bids` and `hidden_asks` total the rest of each side's
-    icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` names a closed market
-    or an auction.
+    The levels have only displayed quantity, as in market data. `hidden_bids` and `hidden_asks` are the total hidden
+    quantity of each side's icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` is set
+    only during an auction, or while the market is closed.
     """
 
     symbol: str
@@ -78,14 +79,14 @@ class BookView(Struct, frozen=True, omit_defaults=True):
 
 
 class PresentBook(Struct, frozen=True):
-    """A replica's book. It may include input that is not durable yet, which it has read in `epoch`."""
+    """A replica's current book, and the epoch in which it read its input. Some of that input may not be durable yet."""
 
     epoch: Epoch
     view: BookView
 
 
 def build_view(instrument: TradedInstrument | None, symbol: str, position: End) -> BookView:
-    """Describe the instrument of a matcher that has applied its input below `position`. It is None until listed."""
+    """Describe an instrument's book after the input below `position`. `instrument` is None if it is not listed yet."""
     if instrument is None:
         return BookView(symbol, position, (), (), halted=False)
     sides, units, phase = (instrument.book.bids, instrument.book.asks), instrument.units, instrument.phase
@@ -121,7 +122,7 @@ def _price(order: Order) -> int:
 
 
 async def serve_books(path: Path, driver: DecoderDriver, client: StreamClient) -> asyncio.Server:
-    """Answer requests on `path` from the matcher of `driver`, whose input `client` reads."""
+    """Serve the books of the matcher in `driver` on the socket `path`. `client` reads the matcher's input."""
     server = _BookServer(driver, client)
     return await listen_unix(lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), server.answer), path)
 

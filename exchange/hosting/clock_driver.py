@@ -1,7 +1,8 @@
 """Publishes clock ticks at wall-clock multiples of the tick interval.
 
 Both replicas publish identical ticks, and the duplicate is absorbed: tick k is at stream position k, and all ticks have
-the same payload. A clock publishes at the stream end that it last observed, so one that lagged can still take over.
+the same payload. A replica does not count its own ticks, but publishes at the stream end that it last observed. It can
+therefore take over even after it has missed some ticks.
 """
 
 import asyncio
@@ -17,16 +18,19 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderStatus
 
 _TIMER_ERROR_NS = 2 * MILLISECOND_NS
-"""How early an event loop timer can fire. A tick sequenced just before `day_end` would not end the day."""
+"""The margin that is added to each tick's timer, because an event loop timer can fire this much too early.
+
+A tick that was sequenced just before `day_end` would not end the trading day.
+"""
 
 log = logger()
 
 
 class Clock:
-    """Observes the stream end midway between ticks, and publishes the next tick at that position.
+    """Chooses the stream position of each tick: the stream's end as observed half an interval earlier.
 
-    Both replicas tick at the same multiples of the interval. A replica that read the end at tick time would sometimes
-    see the other's tick for the same instant and publish after it, doubling the tick rate.
+    Both replicas tick at the same moments. If a replica read the end only then, it would sometimes already see the
+    other replica's tick. It would publish a second tick after it, and so double the tick rate.
     """
 
     def __init__(self) -> None:
@@ -68,7 +72,9 @@ class ClockDriver:
 
     async def _run(self) -> None:
         await self._writer.wait_open()
-        if self._writer.end == 0:  # gateways of a new venue wait for this tick, and it cannot shorten any period
+        # In a new venue, tick at once, because the gateways wait for the first tick. An early tick is harmless here, as
+        # no timed period is running yet.
+        if self._writer.end == 0:
             self._clock.between_ticks(self._writer.end)
             await self._tick()
         while True:
@@ -77,7 +83,7 @@ class ClockDriver:
             await self._tick()
 
     async def _tick(self) -> None:
-        """Publish a tick, and wait half an interval. One tick on reconnecting replaces all those due in an outage."""
+        """Publish a tick, and wait half an interval. After an outage, one tick replaces all the missed ones."""
         await self._writer.wait_open()
         position = self._clock.tick(self._writer.end)
         if position is not None:

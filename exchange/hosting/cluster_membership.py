@@ -36,7 +36,7 @@ class Membership:
     """The servers of a venue's logs. `servers` and `log_servers` are results of `derive_server_id`."""
 
     replicas: int
-    """The fewest that any of the logs has."""
+    """The lowest replication factor among the venue's logs."""
     servers: frozenset[str]
     """Every server that has ever joined the cluster. It is empty for a server that runs alone."""
     log_servers: frozenset[str]
@@ -81,7 +81,10 @@ def read_memberships(store: Path) -> dict[str, Membership]:
 
 
 def _read_peers(path: Path) -> list[str]:
-    """Return the servers of a Raft group. Its file has two 32-bit numbers, of which the second counts the IDs."""
+    """Return the server IDs in a Raft group's `peers.idx`.
+
+    The file starts with two 32-bit numbers. The second is the number of IDs that follow.
+    """
     try:
         content = path.read_bytes()
     except OSError:
@@ -99,7 +102,7 @@ class _Peer(msgspec.Struct):
 
 class _Group(msgspec.Struct):
     replicas: list[_Peer] = []
-    """The servers other than the server that answers. A follower may omit them."""
+    """The group's servers, except the one that answers. A follower may omit them."""
 
 
 class _Log(msgspec.Struct):
@@ -123,9 +126,9 @@ class _Report(msgspec.Struct):
 
 
 async def fetch_membership(logins: Mapping[str, tuple[JetStreamAddress, str]]) -> Membership | None:
-    """Ask servers once for the membership of their logs. Return None if none that answers has a log.
+    """Ask each server once for the membership of its logs. Return None if no responding server has a log.
 
-    `logins` has the address of each server and an indexer's user, by the server's name. The servers need no quorum.
+    `logins` maps each server's name to its address and the NATS user of an indexer. This works without a quorum.
     """
     stores = await asyncio.gather(*(_fetch_store(server, *login) for server, login in logins.items()))
     logs: list[_Log] = []
@@ -162,7 +165,10 @@ async def accepts_user(address: JetStreamAddress, user: str) -> bool:
 
 @asynccontextmanager
 async def _log_in(address: JetStreamAddress, user: str) -> AsyncIterator[Client]:
-    """Connect once. A Connection would keep trying, and log each failure. Raises as `ServerChooser.connect` does."""
+    """Log in to a server with a single attempt. Raises the errors of `ServerChooser.connect`.
+
+    This does not use a `Connection`, which would keep retrying and log each failure.
+    """
     inbox = Subjects(address.venue).inbox(user)
     link = await ServerChooser(address, user, inbox, _TIMEOUT_S, lambda: None, lambda _: None).connect(None)
     try:

@@ -1,6 +1,8 @@
-"""A cluster's logs as the source of a move, and as its copy (decision 275).
+"""Moves a venue from or to a cluster: implements `LogSource` and `LogCopy` for JetStream (decision 275).
 
-The log of the command partition decides, because no node starts without it: it is retired first, and opened last.
+No node can start without the log of the command partition, so that log decides where the venue can run. A move retires
+it first in the source, and opens it last in the copy.
+
 This module loads the NATS client, so import it only for a cluster.
 """
 
@@ -34,7 +36,7 @@ def _read_note(info: LogInfo | None, key: str) -> MoveNote | None:
 
 
 class ClusterSource:
-    """The logs of the address's partitions, which `indexer` is allowed to retire. `LogSource` documents the methods."""
+    """The cluster that a venue leaves. `indexer` is a NATS user that may retire its logs. See `LogSource`."""
 
     def __init__(self, address: JetStreamAddress, indexer: str) -> None:
         self._address = replace(address, is_moving=True)
@@ -49,7 +51,7 @@ class ClusterSource:
         return _read_note(self._run(LogRetirer.find_logs)[COMMAND], MOVED)
 
     def check_logs(self) -> None:
-        """Raise LogError if the cluster has a partition that the address lacks."""
+        """Raise LogError if the cluster has no logs, or has a partition that the config does not list."""
         command = self._run(LogRetirer.find_logs)[COMMAND]
         if command is None:
             raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._address.venue}")
@@ -57,11 +59,11 @@ class ClusterSource:
             raise LogError(f"partition.{min(unknown)}: missing, but the cluster has it; add it to both configs")
 
     def hold(self) -> AbstractContextManager[None]:
-        """Do nothing: only their retirement stops a cluster's logs, and they have only durable records."""
+        """Do nothing. A cluster's logs cannot be locked, only retired, and all their records are durable."""
         return nullcontext()
 
     def retire(self, note: MoveNote) -> None:
-        """Seal and mark every log."""
+        """Seal every log, and store the note in its metadata."""
         self._run(lambda retirer: retirer.retire(note))
 
     def _run(self, work: Callable[[LogRetirer], Awaitable[_Result]]) -> _Result:
@@ -80,7 +82,7 @@ class ClusterCopy:
         self._user = user
         self._record_bytes = record_bytes
         self._marks: dict[str, str] = {}
-        """The metadata that closes a log, or none before the command partition has it."""
+        """The metadata that marks a log as an incomplete copy. Empty until the command partition's log has it."""
         self._history: JetStreamHistory | None = None
         self._builders: dict[str, LogBuilder] = {}
 
@@ -106,18 +108,18 @@ class ClusterCopy:
         return note
 
     def find_log(self) -> str:
-        """Return the name of any log in the generation, or ""."""
+        """Return the name of any log that already exists in this cluster generation, or ""."""
         found = [name for name, info in self._run(LogRestorer.find_logs).items() if info is not None]
         return f"JetStream stream {Subjects(self._address.venue).log_name(found[0])}" if found else ""
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note with the log of the command partition, which is created for the first one."""
+        """Store the note in the metadata of the command partition's log. The first call creates that log."""
         action, marks = "UPDATE" if self._marks else "CREATE", _build_marks(note)
         self._change(lambda restorer: restorer.mark(action, COMMAND, marks))
         self._marks = marks
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
-        """Create the logs anew, except that of the command partition, because it has the note."""
+        """Delete and recreate the logs. The command partition's log is kept, because it holds the note."""
 
         async def create(restorer: LogRestorer) -> None:
             existing = await restorer.find_logs()
@@ -150,7 +152,7 @@ class ClusterCopy:
         self._store()
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
-        """Store the tokens, and remove the marks."""
+        """Store the fencing tokens, and remove the metadata that marks the logs as incomplete."""
         for name, builder in self._open_builders().items():
             builder.complete(fencing_tokens[name], last_time)
         self._store()
@@ -171,7 +173,10 @@ class ClusterCopy:
         self._change(lambda restorer: restorer.store(messages))
 
     def _change(self, work: Callable[[LogRestorer], Awaitable[None]], partitions: Iterable[str] = ()) -> None:
-        """Do what `_run` does, unless another command has completed the copy. Its logs may then be in use."""
+        """Run `work` like `_run`, but raise CopyTakenError if another command has taken over the copy.
+
+        That command may have completed the move, so a venue may already be running on these logs.
+        """
 
         async def check_and_work(restorer: LogRestorer) -> None:
             command = (await restorer.find_logs())[COMMAND]
@@ -183,7 +188,10 @@ class ClusterCopy:
         self._run(check_and_work, partitions)
 
     def _run(self, work: Callable[[LogRestorer], Awaitable[_Result]], partitions: Iterable[str] = ()) -> _Result:
-        """Do some work on a connection of its own. One that stayed open would miss its pings between two batches."""
+        """Run `work` on a new connection.
+
+        No event loop runs between two calls, so a connection that stayed open would not answer the server's pings.
+        """
 
         async def run() -> _Result:
             async with connect(self._address, self._user) as connection:

@@ -1,4 +1,6 @@
-"""Saves a cluster's logs in a backup, and restores them with the records of their loss (decision 227).
+"""Saves a cluster's logs in a backup, and restores them (decision 227).
+
+A restore also appends records which state that everything after the backup is lost.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -29,12 +31,12 @@ from exchange.streams.jetstream.saved_log import SavedHistory, open_saved_logs
 from exchange.streams.local.replication.repair import first_unused_id
 
 WAIT_S = 30.0
-"""How long a request is repeated. It outlasts a leader election."""
+"""How long a request to NATS is retried, in seconds. This is longer than a leader election takes."""
 
 
 @asynccontextmanager
 async def connect(address: JetStreamAddress, user: str) -> AsyncIterator[Connection]:
-    """Yield a connection that is being established, and close it afterwards."""
+    """Start a connection and yield it, without waiting until it is established. Close it afterwards."""
     connection = Connection(address, user)
     connection.start()
     try:
@@ -60,8 +62,9 @@ async def save_logs(
 ) -> list[Path]:
     """Write the logs of the address's partitions into a backup. No record is saved without its cause.
 
-    Return the files of the backup `previous` that the caller must add, whose messages were not fetched again. The
-    functions are those of `Writers`. Raises as `LogSaver.save` does.
+    Messages that the backup `previous` already has are not fetched again. Return the files of `previous` that hold
+    them, which the caller must add to the new backup. `is_operator` and `find_input` are described in `Writers`. Raises
+    the errors of `LogSaver.save`.
     """
     directory = backup / SAVED_LOGS
     directory.mkdir(mode=0o700)
@@ -74,9 +77,9 @@ async def save_logs(
 def verify_saved_logs(
     backup: Path, progress: Progress = ignore_progress, reused: Container[Path] = ()
 ) -> tuple[LogTimeNs, bool]:
-    """Check the messages outside `reused` files. Return the time of the last record, and whether none was removed.
+    """Verify the messages of a backup, except those in `reused` files. Raises LogError or OSError.
 
-    Raises LogError or OSError.
+    Return the time of the last record, and whether the history is complete, with nothing removed by retention.
     """
     logs = open_saved_logs(backup / SAVED_LOGS).values()
     if not logs:
@@ -86,9 +89,10 @@ def verify_saved_logs(
 
 
 def compare_saved_logs(backup: Path, previous: Path, old: History, progress: Progress) -> None:
-    """Compare a backup's records with those of a previous one, whose history is `old`. Raises LogError if one differs.
+    """Check that a backup agrees with the `previous` one, whose history is `old`. Raises LogError if a record differs.
 
-    A log usually continues the previous one's files. After retention or a restore it does not, so its records are read.
+    Usually a log continues the files of the previous backup, and needs no comparison. After retention or a restore it
+    does not, and the records are compared one by one.
     """
     open_new = cache(partial(SavedHistory, backup / SAVED_LOGS))
     logs, old_logs = (open_saved_logs(directory / SAVED_LOGS) for directory in (backup, previous))
@@ -120,8 +124,8 @@ async def restore_logs(
 ) -> None:
     """Create the logs of the address's partitions from a backup, and record the loss of everything after it.
 
-    Raises NotApplicableError if the cluster has logs that an interrupted restore of this backup has not left, and
-    otherwise LogError or OSError.
+    Raises NotApplicableError if the cluster already has logs, unless they are from an interrupted restore of the same
+    backup. Other failures raise LogError or OSError.
     """
     saved = open_saved_logs(backup / SAVED_LOGS)
     folds = {name: saved[name].fold_to_end() if name in saved else PartitionFold(name) for name in address.partitions}
@@ -138,7 +142,7 @@ async def restore_logs(
 def _record_loss(
     folds: Mapping[str, PartitionFold], loss: epochs.LossAccepted, at: LogTimeNs
 ) -> dict[str, list[Attempt]]:
-    """Return what follows each saved log: what a sequencer appends after a loss (decision 85), and safe mode."""
+    """Return the records to append to each restored log. They state the loss (decision 85), and enter safe mode."""
     next_id = first_unused_id(at, folds.values())
     added: dict[str, list[Attempt]] = {name: [] for name in folds}
 
@@ -147,7 +151,8 @@ def _record_loss(
         added[partition].append(Append(partition, stream, StreamPosition(state.end), state.fencing_token, None, runs))
 
     append(COMMAND, epochs.STREAM, loss)
-    # Not a request in a data directory, as on one host: any node may be the first to start.
+    # Write safe mode straight into the plan log. The request file that a single host uses would not work here, because
+    # any node may be the first to start.
     append(COMMAND, plans.STREAM, SafeModeSet(active=True, who=loss.who, why=loss.why), plans.PlanCommitted(1))
     for name, fold in folds.items():
         if has_consumers(name):

@@ -1,7 +1,7 @@
-"""The file that lets a venue start with an empty log, once (decision 256).
+"""The *permit*: a file that allows a venue to start with an empty log, once (decision 256).
 
-`ordinal init` and `ordinal create` write it. The first start removes it only when the log exists, so that an
-interrupted first start can be repeated. Each sequencer has its own, and in a cluster one node has it.
+`ordinal init` and `ordinal create` write it. The first start removes it only after it has created the log, so an
+interrupted first start can be repeated. Each sequencer has its own permit. In a cluster, only one node has one.
 """
 
 from pathlib import Path
@@ -16,7 +16,7 @@ log = logger()
 
 
 def save_permit(directory: Path, venue_id: str) -> None:
-    """Durably let the venue with this ID begin a log in a directory. Raises OSError."""
+    """Durably write the permit for the venue with this ID to create a log in a directory. Raises OSError."""
     DISK.make_directory(directory)
     write_file(DISK, directory / PERMIT_FILE, f"{venue_id}\n".encode())
     DISK.sync_directory(directory)
@@ -31,14 +31,17 @@ def has_permit(directory: Path, venue_id: str, disk: Disk = DISK) -> bool:
 
 
 def remove_permit(directory: Path, disk: Disk = DISK) -> None:
-    """Durably remove the file, if there is one. Raises OSError."""
+    """Durably remove the permit, if there is one. Raises OSError."""
     if disk.files(directory, PERMIT_FILE):
         disk.remove(directory / PERMIT_FILE)
         disk.sync_directory(directory)
 
 
 def warn_of_missing_id(config: ProcessConfig, derived_id: str) -> None:
-    """Log how to add an ID to a venue that has none. Only demos, games and sandboxes accept every clock."""
+    """Warn if the venue has no ID, and say how to add one.
+
+    Demos, games and sandboxes need no ID. They set `accepts_clock`, so a venue with that setting gets no warning.
+    """
     if not config.venue_id and not config.accepts_clock:
         remedy = f"add id = '{derived_id}' to [venue], so that a start refuses empty data and that of another venue"
         log.warning("the venue has no ID", remedy=remedy)

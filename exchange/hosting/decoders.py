@@ -57,7 +57,7 @@ def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
 
 
 MARKET_DATA_INTERVAL_MS = 5
-"""The delivery interval of the market data decoders. It bounds how often a busy partition wakes them and the feeds."""
+"""The delivery interval of the market data decoders. It limits how often they and the feeds wake in a busy market."""
 
 DECODERS = (
     DecoderSpec(

@@ -2,8 +2,8 @@
 
 NATS modules are imported only when they are used, so that a process on the local engine does not load them.
 
-The relay carries requests between the hosts of a cluster, over core NATS. Its messages are compressed: a
-gateway's status grows with its sessions, and a NATS server limits the size of a message.
+A `Relay` carries requests, such as status polls, between the hosts of a cluster over core NATS. It compresses its
+messages, because a NATS server limits their size, and a gateway's status grows with the number of sessions.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ class MessageTooLargeError(ValueError):
 
 
 class Relay:
-    """Sends and answers requests as one NATS user."""
+    """Sends requests to the other hosts of a cluster, and answers theirs, over one NATS connection."""
 
     def __init__(self, connection: "Connection") -> None:
         self._connection = connection
@@ -80,7 +80,10 @@ class Relay:
 
 @asynccontextmanager
 async def open_relay(address: JetStreamAddress, user: str, wait_s: float = CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
-    """Yield a relay once it is connected, has tried every server or has waited `wait_s`. It keeps reconnecting."""
+    """Yield a relay, which may not be connected yet. It keeps reconnecting in the background.
+
+    First wait until the relay has connected or has tried every server, but for at most `wait_s`.
+    """
     from exchange.streams.jetstream.connection import Connection
 
     connection = Connection(address, user)
@@ -100,23 +103,23 @@ class Engine(Protocol):
     """A venue's stream engine, used with the identity and the access of one process."""
 
     is_clustered: bool
-    """Whether servers with elected leaders hold the logs, and indexers report their status.
+    """Whether the logs are on NATS servers, and indexers report their status.
 
-    Otherwise the logs are in the data directory, and their sequencers report it.
+    Otherwise the logs are in the data directory, and sequencers report their status.
     """
     stores_only_durable: bool
-    """Whether every record in a `History` is durable. It is then ahead of the ends that a status reports."""
+    """Whether every record in a `History` is durable. If so, a reader need not poll for the durable ends."""
     failover_s: int
-    """An outage that outlasts a sequencer's restart or a leader election. After it, the venue counts as stopped."""
+    """The seconds of outage after which the venue counts as stopped. A sequencer restart or an election takes less."""
 
     def connect(self, memory: MemoryServer | None = None) -> dict[str, StreamClient]:
-        """Create a client for each partition, not yet started. `memory` leads to the process's own sequencer."""
+        """Create a client for each partition, not yet started. `memory` reaches a sequencer in the same process."""
 
     def open_history(self) -> History:
         """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""
 
     def open_relay(self, wait_s: float = CONNECT_TIMEOUT_S) -> AbstractAsyncContextManager[Relay | None]:
-        """Open the relay to other hosts, waiting at most `wait_s` to connect. Yields None if there are no others."""
+        """Open the relay to other hosts, waiting at most `wait_s` to connect. Yields None on a single host."""
 
 
 def select_engine(config: ProcessConfig) -> Engine:

@@ -1,7 +1,7 @@
-"""Keeps a command from filling a disk that the venue needs.
+"""Keeps a command, such as a backup, from filling a disk that the venue needs.
 
-The space is checked before each write. An estimate at the start would miss what the venue writes meanwhile. The limit
-belongs to the context and not to a call, so that it covers every file of a backup, on either engine.
+The free space is checked before each write. An estimate at the start would miss what the venue writes meanwhile. The
+limit is a context variable and not an argument, so that it covers every file of a backup, on either engine.
 """
 
 import errno
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 _MARGIN_BYTES = 1024 * 1024
-"""For the directories that are created or grow between two checks."""
+"""The extra bytes that are kept free, for directories that are created or grow between two checks."""
 _reserve_bytes = ContextVar("reserve_bytes", default=0)
 
 
@@ -39,7 +39,7 @@ def check_free_space(file: int | Path, size: int) -> None:
 
 
 class LimitedFile(io.FileIO):
-    """An unbuffered file that observes `keep_free`."""
+    """An unbuffered file that refuses a write if that would leave less free space than `keep_free` requires."""
 
     def write(self, data: Any, /) -> int:
         """Write bytes, and return their number. Raises OSError."""

@@ -1,6 +1,6 @@
-"""A file in each node's data directory with the time of the last complete backup, which the node's monitor exports.
+"""Stores the time of the last complete backup in a file in each node's data directory, for the monitor to export.
 
-It is not a record, because a backup must only read the log, and may be taken while the venue is stopped.
+The time is not a record in the log, because a backup must only read the log, and may run while the venue is stopped.
 """
 
 from pathlib import Path

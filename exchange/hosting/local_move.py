@@ -1,6 +1,7 @@
-"""The data directory of the local engine as the source of a move, and as its copy (decision 275).
+"""Moves a venue from or to one host: implements `LogSource` and `LogCopy` for the local engine (decision 275).
 
-The log of the command partition decides, because no venue starts without it: it is retired first, and opened last.
+No venue can start without the log of the command partition, so that log decides where the venue can run. A move retires
+it first in the source, and opens it last in the copy.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -51,7 +52,7 @@ class SequencerPlace(NamedTuple):
 
 
 def _list_directories(data_dir: Path, sequencers: Sequence[SequencerPlace]) -> list[Path]:
-    """Return the directories of all sequencers and committers, beginning with that of the command partition."""
+    """Return the directories of all sequencers and committers. The first is `data_dir`, with the command partition."""
     others = (path for each in sequencers for path in (each.directory, *each.committers.values()))
     return list(dict.fromkeys((data_dir, *others)))
 
@@ -73,7 +74,10 @@ class LocalSource:
         return load_retirement(self._data_dir)
 
     def retire(self, note: MoveNote) -> None:
-        """Put the marker into every log. All are written before any counts, so that a full disk retires none."""
+        """Put the retirement marker into every log directory.
+
+        All markers are first written as drafts, and only then renamed. A full disk therefore leaves no log retired.
+        """
         for draft in self._write_drafts(note):
             MOVE_DISK.rename(draft, draft.with_name(RETIRED_MARKER))
             MOVE_DISK.sync_directory(draft.parent)
@@ -91,7 +95,7 @@ class LocalSource:
         """Raise LogNotFoundError if there is no log, and LogError if one cannot be retired or copied in full."""
         find_log_directories(self._data_dir)
         for directory in self._directories:
-            if not has_log(directory):  # its disk might return later, and open the venue again
+            if not has_log(directory):  # its disk might return unretired, and let the old venue start again
                 remedy = "mount its disk or, if that is lost, take it out of the config"
                 raise LogError(f"{directory}: has no log; {remedy}")
         if self.load_note() is None:
@@ -105,9 +109,9 @@ class LocalSource:
 
     @contextmanager
     def hold(self) -> Iterator[None]:
-        """Lock the logs, and check what a start would check: that they have every durable record.
+        """Lock the logs, and check that they have every durable record, as a start of the venue would.
 
-        Raises LogError if one is in use or may have lost records, and OSError.
+        Raises LogError if a log is in use or may have lost records, and OSError.
         """
         with ExitStack() as locks:
             for directory in self._directories:
@@ -148,10 +152,13 @@ class LocalCopy:
         self._history: LocalHistory | None = None
 
     def check_servers(self) -> None:
-        """Do nothing, because one host has none."""
+        """Do nothing, because the local engine has no NATS servers."""
 
     def load_note(self) -> MoveNote | None:
-        """Return the note of an incomplete copy, if there is one. Raises LogError if it has other sequencers."""
+        """Return the note of an incomplete copy, if there is one.
+
+        Raises LogError if the config has assigned a partition to another sequencer since the copy was made.
+        """
         note = load_move_marker(_locate_marker(self._data_dir))
         if note is not None and note.verified is not None:
             configured = {log_directory(each.directory): each.partitions for each in self._sequencers}
@@ -163,16 +170,23 @@ class LocalCopy:
         return note
 
     def find_log(self) -> str:
-        """Return any of the directories in which a venue has run, or "". Its pending commands would return."""
+        """Return a directory in which a venue has already run, or "".
+
+        Such a directory counts even if its log is gone, because its old pending commands would be sequenced.
+        """
         return next((str(each) for each in self._directories if has_data(self._data_dir, each)), "")
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note. Only that in the data directory is kept current, because the others only close their logs."""
+        """Store the note in the data directory, and put a marker into each other log directory that lacks one.
+
+        Only the note in the data directory is kept up to date. The other markers only keep a venue from opening their
+        logs.
+        """
         remove_permit(self._data_dir)  # or the venue would start empty if the copy were deleted
         save_move_marker(_locate_marker(self._data_dir), note)
         for directory in self._directories:
             if not _locate_marker(directory).exists():
-                if has_log(directory):  # the config has gained it since the copy began
+                if has_log(directory):  # the directory was added to the config after the copy began
                     raise LogError(f"{directory}: has a log, which a move never overwrites; choose an empty directory")
                 save_move_marker(_locate_marker(directory), note)
 
@@ -202,7 +216,7 @@ class LocalCopy:
         self._commit()
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
-        """Store the tokens, leave the files that a first start leaves, and remove the markers."""
+        """Store the fencing tokens, write the files that a venue's first start would write, and remove the markers."""
         homes = self._map_partitions()
         for partition, tokens in fencing_tokens.items():
             for stream, token in tokens.items():

@@ -85,36 +85,42 @@ def find_log_directories(data_dir: Path) -> list[Path]:
 
 
 def locate_mark(data_dir: Path, sequencer_dir: Path) -> Path:
-    """Return the path of a sequencer's durable mark. All are in `data_dir`, so that they outlast another's disk."""
+    """Return the path of a sequencer's `DurableMark`, the file that says how far its log was durable.
+
+    The files of all sequencers are in `data_dir`, so that they survive the loss of a sequencer's own disk.
+    """
     return data_dir / (MARK_FILE if sequencer_dir == data_dir else f"{MARK_FILE}-{sequencer_dir.name}")
 
 
 def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> DurableMark | None:
-    """Return a sequencer's durable mark, or else what release 1.3 has left in its own directory. Raises OSError."""
+    """Return a sequencer's `DurableMark`, or None. Release 1.3 kept it in `sequencer_dir`. Raises OSError."""
     return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
 
 
 def note_log_has_existed(data_dir: Path, sequencer_dir: Path) -> None:
-    """Note that a sequencer has had a log, so that a start recovers it or refuses. Raises OSError."""
+    """Record that a sequencer has had a log, so that it never starts with an empty one instead. Raises OSError."""
     DISK.make_directory(data_dir)
     save_empty_mark(DISK, locate_mark(data_dir, sequencer_dir))
 
 
 def has_run(data_dir: Path) -> bool:
-    """Return whether a venue has opened in a data directory, or is about to continue there after a loss.
+    """Return whether a venue has ever run in a data directory, or has accepted a loss there and is about to continue.
 
-    A start that was refused does not count. No file is read. Raises OSError.
+    A start that was refused does not count. This only checks which files exist. Raises OSError.
     """
     return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
 
 
 def load_retirement(directory: Path) -> MoveNote | None:
-    """Return the note of the move that has retired the log of a sequencer or committer. Raises LogError or OSError."""
+    """Return the note of the move that retired the log in a directory, or None. Raises LogError or OSError."""
     return load_move_marker(log_directory(directory) / RETIRED_MARKER)
 
 
 def explain_move(directory: Path) -> str:
-    """Return why a move has closed the log of a sequencer or committer, or "". Raises LogError or OSError."""
+    """Return why a log cannot be used because of a move: it is retired, or an incomplete copy. Otherwise return "".
+
+    Raises LogError or OSError.
+    """
     return explain_closed_log(DISK, log_directory(directory))
 
 
@@ -129,20 +135,21 @@ def has_data(data_dir: Path, directory: Path) -> bool:
 
 
 def list_further_sequencers(data_dir: Path) -> set[str]:
-    """Return the sequencers, other than that of the command partition, that have run here. Raises OSError."""
+    """Return the names of the sequencers that have run here, except the command partition's. Raises OSError."""
     marked = {mark.name.removeprefix(f"{MARK_FILE}-") for mark in data_dir.glob(f"{MARK_FILE}-*") if not mark.suffix}
     return marked | {directory.name for directory in list_directory(data_dir / SEQUENCERS) if has_log(directory)}
 
 
 def read_stored_id(data_dir: Path) -> str:
-    """Return the venue ID that the log of the command partition has, or "". Raises OSError."""
+    """Return the venue ID that is stored with the command partition's log, or "". Raises OSError."""
     return load_venue_id(DISK, log_directory(data_dir))
 
 
 def explain_other_log(data_dir: Path, venue_id: str) -> str:
-    """Return why the log of the command partition is not that of the venue with this ID, or "". Raises OSError.
+    """Return why the command partition's log belongs to a venue other than `venue_id`, or "". Raises OSError.
 
-    The log is only loaded if it has yet to get the ID. If it is damaged, the sequencer reports that.
+    The log itself is loaded only if no ID is stored with it yet. Damage is ignored here, because the sequencer reports
+    it.
     """
     directory = log_directory(data_dir)
     if stored := read_stored_id(data_dir):
@@ -155,14 +162,17 @@ def explain_other_log(data_dir: Path, venue_id: str) -> str:
 
 
 def has_same_origin(one: Path, other: Path) -> bool:
-    """Return whether two data directories have copies of one log, which a move ends. Raises LogError or OSError."""
+    """Return whether two data directories have copies of the same log. Raises LogError or OSError.
+
+    A move begins a new log, so the directories from before and after a move do not match.
+    """
     return is_same_venue(load_log_state(one), load_log_state(other))
 
 
 def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]:
-    """Return those of the sequencers whose log is missing, or is known to have lost its end.
+    """Return the directories of the sequencers whose log is missing, or is known to have lost its last records.
 
-    Raises NotApplicableError if a log is damaged, and OSError.
+    Raises NotApplicableError if a log is damaged or closed by a move, and OSError.
     """
     lost = []
     for directory in sequencer_dirs:
@@ -195,7 +205,7 @@ def delete_log(directory: Path) -> None:
 
 
 def save_accepted_losses(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, why: str) -> None:
-    """Store, for each sequencer's next start, that the records beyond its log are lost. Raises OSError."""
+    """Leave a file that tells each sequencer's next start to accept the loss of its missing records. Raises OSError."""
     for directory in sequencer_dirs:
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
 
@@ -214,9 +224,10 @@ class DamagedSegment:
 
 
 def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
-    """Scan a sealed segment of a sequencer's log, and return its damage that has not been accepted yet.
+    """Scan a sealed segment of a sequencer's log, and return the damage that has not been accepted yet.
 
-    Raises NotApplicableError if there is none or it cannot be accepted, and LogError if a segment or header is lost.
+    Raises NotApplicableError if there is no such damage, or if it cannot be accepted. Raises LogError if a segment or
+    its header is lost.
     """
     for directory in find_log_directories(data_dir):
         for segment, following in pairwise(list_segments(DISK, directory)):
@@ -237,9 +248,10 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
 
 
 def salvage_log_file(file: Path) -> bool:
-    """Make a damaged file of a log that is not in use fit for a start. Raises LogError if it cannot be, or OSError.
+    """Repair a damaged file of a log just enough for a venue to start. The log must not be in use.
 
-    Returns True for an index, which is rebuilt, and False for a sealed segment, whose damage can then be accepted.
+    An index is rebuilt, and the result is True. A sealed segment gets its correct size, and the result is False: its
+    damage has yet to be accepted. Raises LogError if the file cannot be repaired, or OSError.
     """
     for segment, following in pairwise(list_segments(DISK, file.parent)):
         if file == segment.index_path:
@@ -271,12 +283,13 @@ def copy_logs(
 ) -> None:
     """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
 
-    If given, `reuse` takes the place of `copy_file` for the files of sealed segments.
-    The copy may end in records that are not durable yet. Raises LogNotFoundError, another LogError, or OSError.
+    If `reuse` is given, it is called instead of `copy_file` for the files of sealed segments. The copy may end in
+    records that are not durable yet. Raises LogNotFoundError, another LogError, or OSError.
     """
     targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
     copied: dict[Path, int] = {}
-    # Sealed segments come first. Whatever retention removes from them meanwhile is obsolete at the later cut.
+    # Copy the sealed segments first, and choose the end of the copy afterwards. If retention removes records meanwhile,
+    # the copy then includes the checkpoints that made them obsolete.
     for directory, destination in targets.items():
         if (directory / RESTORING_MARKER).exists():
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
@@ -289,9 +302,8 @@ def copy_logs(
         for marker in markers:
             copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
-    marks = {
-        directory: load_sequencer_mark(data_dir, directory.parent) for directory in targets
-    }  # they follow the logs
+    # Read the marks before the logs. A mark only lags behind its log, so an intact log then always reaches it.
+    marks = {directory: load_sequencer_mark(data_dir, directory.parent) for directory in targets}
     logs = {directory: load_log(directory) for directory in targets}
     for directory, loaded in logs.items():
         mark, log_state = marks[directory], LogState(tuple(loaded.table.starts), loaded.end)
@@ -309,8 +321,9 @@ def copy_logs(
 def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], UtcNs]) -> dict[Path, int]:
     """Return the log offset at which each log's copy ends.
 
-    Several logs are cut at one sequencing time. Their sequencers share this host's clock, and a cause is written before
-    its effect is sequenced, so the cause of every record up to now is already in a file.
+    With several logs, no copy may contain an effect whose cause is missing from another. So all logs are cut at the
+    same sequencing time, the present. Their sequencers share this host's clock, and a cause is written before its
+    effect is sequenced. The cause of every record up to that time is therefore already in a file.
     """
     ends = {directory: loaded.end for directory, loaded in logs.items()}
     if len(logs) == 1:
@@ -375,7 +388,7 @@ def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
 
 @contextmanager
 def create_file(path: Path) -> Iterator[BinaryIO]:
-    """Create a file with mode 0600, and sync its contents on exit. It observes `keep_free`. Raises OSError."""
+    """Create a file with mode 0600, and sync it when the block ends. Writes respect `keep_free`. Raises OSError."""
     with io.BufferedWriter(LimitedFile(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")) as file:
         yield file
         file.flush()
@@ -383,7 +396,7 @@ def create_file(path: Path) -> Iterator[BinaryIO]:
 
 
 def copy_file(source: Path, target: Path) -> None:
-    """Copy a file as by `create_file`."""
+    """Copy a file. The copy is private and synced, as described in `create_file`."""
     with source.open("rb") as original, create_file(target) as file:
         shutil.copyfileobj(original, file, _CHUNK_BYTES)
 
@@ -405,10 +418,10 @@ def _is_among(segment: Segment, files: Container[Path]) -> bool:
 
 
 def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> str:
-    """Describe a second log of a partition, or an index or a catalog that contradicts its log, or return "".
+    """Describe a file that would make readers get the wrong records, or return "". Raises LogError.
 
-    No digest covers these, but they decide which records a reader gets. A segment is skipped if its files are
-    `trusted`. Raises LogError.
+    That is a second log of the same partition, or an index or a catalog that contradicts its log. No digest covers
+    these files, but they decide which records a reader gets. A segment is skipped if its files are `trusted`.
     """
     homes: dict[str, Path] = {}
     for directory in find_log_directories(data_dir):
@@ -456,7 +469,9 @@ def _is_same_index(stored: SegmentIndex, stored_table: LogTable, rebuilt: Segmen
     for partition in table.partitions.values():
         for stream in partition.streams:
             if len(list(stored.stream_offsets(partition.number, stream, 0))) == 1:
-                rebuilt.collapse_stream(partition.number, stream)  # as retention may have done; it hides no block
+                # Retention may have collapsed the stream's stored entries into one. That hides no block, so do the
+                # same.
+                rebuilt.collapse_stream(partition.number, stream)
     return encode_index(stored, stored_table) == encode_index(rebuilt, table)
 
 
@@ -465,8 +480,8 @@ def verify_logs(
 ) -> tuple[LogTimeNs, bool]:
     """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
 
-    Returns the time of the last record, and whether all history is there: none was removed or accepted as lost.
-    A segment is skipped, and counts as complete, if its files are `trusted`.
+    Return the time of the last record, and whether the history is complete, with nothing removed or accepted as lost. A
+    segment whose files are `trusted` is skipped, and counts as complete.
     """
     last_time, has_all_history = LogTimeNs(0), True
     for directory in find_log_directories(data_dir):
@@ -474,7 +489,8 @@ def verify_logs(
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
             progress("checking blocks", segment.number, len(loaded.segments))
-            size = SEGMENT_HEADER_SIZE + stop - segment.base  # by the next segment, which may not be trusted
+            # The expected size follows from the base of the next segment, which may not be trusted.
+            size = SEGMENT_HEADER_SIZE + stop - segment.base
             if _is_among(segment, trusted) and SegmentBytes(DISK, segment.path).size >= size:
                 continue
             if load_index(DISK, segment) is None:
@@ -492,8 +508,9 @@ def verify_logs(
 def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Container[Path]) -> list[Path]:
     """Compare a backup's blocks with those of a previous one, except in segments whose files are `trusted`.
 
-    Blocks are matched by log offset, because a log that was recovered from a committer has other segments. Returns
-    the segments with old blocks that `previous` lacks. Raises LogError at a difference.
+    Blocks are matched by log offset, because a log that was recovered from a committer is split into segments
+    differently. Return the segments that could not be compared in full, because `previous` lacks some of their old
+    blocks. Raises LogError at a difference.
     """
     unverified: dict[Path, None] = {}
     for directory in find_log_directories(previous):
@@ -515,7 +532,10 @@ def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Cont
 
 
 def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -> bool:
-    """Return whether `original` has each readable block between two log offsets. Raises LogError if one differs."""
+    """Compare the blocks of two segments between two log offsets. Raises LogError if a block differs.
+
+    Return False if `segment` has a readable block that `original` lacks.
+    """
 
     def read_intact(source: Segment) -> Iterator[tuple[int, bytes]]:
         for found in verify_segment(DISK, source, first, end):
@@ -533,7 +553,10 @@ def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -
 
 
 def _compare_indexes(segment: Segment, original: Segment) -> None:
-    """Check an index that `find_misleading_file` cannot rebuild, because retention has removed blocks."""
+    """Compare the indexes of two segments, if retention has removed blocks from `segment`.
+
+    `find_misleading_file` cannot check such an index, because it needs the blocks to rebuild it.
+    """
     if SegmentBytes(DISK, segment.path).is_removed:
         stored, expected = load_index(DISK, segment), load_index(DISK, original)
         if stored is not None and expected is not None and not _is_same_index(*stored, *expected):

@@ -1,14 +1,17 @@
-"""Keeps the copy of a move equal to the beginning of its source, on any pair of engines (decision 275).
+"""Copies a venue's log for a move while the venue trades, between any two engines (decision 275).
 
-The work is done in rounds. Each round appends the records that the source has gained, in batches. After a batch, it
-reads the copy back and notes how far that is **verified**. An interruption therefore costs at most one batch.
+The copy is always a prefix of the source. It grows in rounds. Each round appends the records that the source has
+gained, in batches. After each batch, the mover reads the copy back, and saves the end up to which it is **verified**.
+An interruption therefore costs at most one batch.
 
-A round first proves that the copy is still a prefix of the source, by comparing it from its last verified record on.
-That is enough, because a log only grows, and a record has the nanosecond of its sequencing: a log that was restored or
-replaced has another record at that position, or none. So a round takes no longer after five years than after a day.
+A round first proves that the copy is still a prefix of the source. It compares only from the last verified record on,
+so a round takes no longer after five years than after a day. That is enough, because a log only grows, and each record
+has a sequencing time in nanoseconds. A source that was restored or replaced has a different record at that position, or
+none.
 
-The source's retention knows nothing of the copy. If it removes records that the copy lacks, all that was copied is
-older still, and the copy begins again at the source's floor.
+The source's retention does not wait for the copy. A partition's *floor* is the point below which retention has removed
+its records. If a floor passes the end of the copy, the copy is discarded, and begins again at the floors. Nothing of
+value is lost, because the discarded records were older than those that retention has removed.
 """
 
 import heapq
@@ -30,9 +33,9 @@ from exchange.streams.retention import find_journal_tail, matches_any
 from exchange.streams.venue_time import VenueClock
 
 _BATCH_RUNS, _BATCH_BYTES = 16_384, 8 * 1024 * 1024
-"""A batch ends with the run that reaches either limit."""
+"""The size of a batch, in runs and in bytes. A batch ends as soon as it reaches either limit."""
 _RUN_RECORDS, _RUN_BYTES = 4096, 128 * 1024
-"""A larger run is split, so that it fits in one message of a cluster."""
+"""The largest run, in records and in bytes. A larger run is split, so that each piece fits in one NATS message."""
 
 AddedRecords = Mapping[tuple[str, str], Sequence[bytes]]
 """Payloads by partition and stream."""
@@ -43,7 +46,10 @@ class NotPrefixError(LogError):
 
 
 class LogMover:
-    """Fills the copy that has `note`. `before_write` may raise to stop it. The methods raise LogError or OSError."""
+    """Copies a source's records into `copy`, and saves its progress in the copy's `note`.
+
+    `before_write` is called before each batch, and may raise to stop the move. The methods raise LogError or OSError.
+    """
 
     def __init__(self, copy: LogCopy, note: MoveNote, progress: Progress, before_write: Callable[[], None]) -> None:
         self._copy = copy
@@ -54,18 +60,20 @@ class LogMover:
     def copy_round(self, source: MovableHistory, ends: Mapping[str, End], *, is_retired: bool = False) -> int:
         """Copy and verify each partition up to its end in `ends`, and return the number of records copied.
 
-        Once the source `is_retired`, the copy may be longer, because `complete` adds records. Raises NotPrefixError,
-        and HistoryRemovedError if retention overtakes the round, which can then be repeated with a new history.
+        Once the source `is_retired`, the copy may be longer than the source, because `complete` adds records. Raises
+        NotPrefixError. Raises HistoryRemovedError if retention removes records before they are copied; the caller can
+        then repeat the round with a newly opened history.
         """
         floors = source.find_floors()
         if self._note.verified is not None:
-            self._prove_prefix(source, floors, is_retired)  # first, so that the copy of another log is never deleted
+            # Check this before `_begin` can delete the copy, which may turn out to be the copy of another log.
+            self._prove_prefix(source, floors, is_retired)
         if self._note.verified is None or self._is_overtaken(source, floors):
             self._begin(source, floors)
             self._prove_prefix(source, floors, is_retired)
         starts = {name: stored.end for name, stored in self._copy.read().partitions.items()}
         total = sum(_count_records(source.partitions[name], starts[name], ends[name]) for name in starts)
-        # In the order of time, because retention takes the partitions of a segment to be of one age.
+        # Merge the partitions by time, because retention assumes that all records in a segment are about the same age.
         partitions = (_read_runs(source, name, starts[name], ends[name]) for name in starts)
         done = 0
         for batch in _split_into_batches(heapq.merge(*partitions, key=lambda each: each[1].sequencing_time)):
@@ -75,9 +83,9 @@ class LogMover:
         return done
 
     def complete(self, source: History, added: AddedRecords, wall_clock: UtcNs) -> None:
-        """Append records to the copy of a retired source, give it the fencing tokens, and let it open.
+        """Finish the copy of a retired source: append the `added` records, store the fencing tokens, and let it open.
 
-        After an interruption, the records are appended again. They must therefore be harmless when repeated.
+        If this is interrupted and called again, the `added` records are appended twice. That must be harmless.
         """
         copied = self._copy.read().partitions
         last_time = max(stored.last_time for stored in copied.values())
@@ -93,7 +101,7 @@ class LogMover:
         self._copy.complete({name: _select_tokens(name, it) for name, it in source.partitions.items()}, now)
 
     def _is_overtaken(self, source: History, floors: Mapping[str, StoredPartition]) -> bool:
-        """Return whether the source has a floor or a partition that the copy cannot reach by appending."""
+        """Return whether the copy must begin again: the source has a new partition, or has removed uncopied records."""
         copied = self._copy.read().partitions
         if source.partitions.keys() - copied.keys():
             return True
@@ -162,7 +170,7 @@ def _count_records(stored: StoredPartition, first: End, end: End) -> int:
 
 
 def _read_runs(source: History, partition: str, first: End, end: End) -> Iterator[PartitionRun]:
-    """Yield the runs of a range. Raises HistoryRemovedError unless they have every record (architecture, rule 13)."""
+    """Yield the runs from `first` to `end`. Raises HistoryRemovedError at a gap (architecture, rule 13)."""
     lost_ranges, position = source.partitions[partition].lost_ranges, int(first)
     for run in source.runs(partition, Position(first), end, lambda _: True):
         if run.position != skip_lost(lost_ranges, position):
@@ -209,7 +217,7 @@ def _read_below(source: History, partition: str, stream: str, floor: StoredParti
 
 
 def _read_spared(source: MovableHistory, partition: str, floor: StoredPartition) -> Iterator[ReadRun]:
-    """Yield what retention keeps below a floor, as `RemovedPart` describes it."""
+    """Yield the runs below a floor that retention keeps: the permanent streams, then the session journals' tails."""
     streams = (_read_below(source, partition, stream, floor) for stream in _list_permanent_streams(floor))
     for _, records in groupby(heapq.merge(*streams, key=attrgetter("position")), key=_identify_run):
         head, *rest = records
@@ -235,9 +243,10 @@ def _read_journal_tails(source: MovableHistory, floor: StoredPartition) -> Itera
 
 
 def _select_tokens(partition: str, stored: StoredPartition) -> dict[str, int]:
-    """Return the fencing tokens of the sessions, which the matchers remember for cancel on disconnect.
+    """Return the fencing tokens to copy: only those of the session journals and the order streams.
 
-    A cluster also has tokens on streams that one host writes without a claim, and could then no longer write.
+    These must continue, because the matchers remember them for cancel on disconnect. A cluster has tokens on other
+    streams too. The local engine writes those streams without a claim, so a copied token would lock their writers out.
     """
     tokens = stored.fencing_tokens.items()
     return {stream: token for stream, token in tokens if partition == SESSION or stream.startswith(ORDER_STREAMS)}

@@ -1,13 +1,15 @@
-"""Keeps the kill switches and halts that could not be sequenced, until a sequencer has them (decision 224).
+"""Stores the kill switches and halts that could not be sequenced, until a sequencer takes them (decision 224).
 
-A command is kept when things have already gone wrong, so the store assumes little:
+A command is stored here only when things have already gone wrong, so the store must tolerate faults:
 
-- The disk may be full. A start therefore fills the file with zeros, and a command only overwrites some of them.
-- Power may fail during a write. Each command has a slot with a checksum, so a torn write harms no other command.
-- The disk may be read-only, broken or stalled. A spare file on another file system then takes the command, and nobody
-  waits for a disk without a time limit.
+- The disk may be full. The venue therefore preallocates the file with zeros at its start, and a command only overwrites
+  some of them.
+- Power may fail during a write. Each command has its own slot with a checksum, so a torn write harms no other command.
+- The disk may be read-only, broken or stalled. Every write therefore has a timeout, and falls back to a *spare file* on
+  another file system.
 
-The first slot holds a random stamp, which changes with every new command. A sequencer reads only that until it does.
+The first slot holds a random *stamp*, which changes with every new command. A sequencer polls only the stamp, and reads
+the commands when it has changed.
 """
 
 import asyncio
@@ -35,10 +37,10 @@ from exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_check
 
 FILE_NAME = "pending-commands"
 SPARE_DIRECTORY = Path("/var/tmp")
-"""Survives a reboot, and is rarely on the data directory's file system."""
+"""The parent of the spare file's directory. It survives a reboot, and is rarely on the same file system as the data."""
 _DISK_TIMEOUT_S = 2.0
 _SLOT_BYTES = 1024
-"""A command's slot has a checksum, JSON and then zeros."""
+"""The size of the slot for one command. It holds a checksum and JSON, padded with zeros."""
 _RESERVED_SLOTS = 256
 _MAX_SLOTS = 4096
 _STAMP_BYTES = 16
@@ -49,7 +51,10 @@ _Result = TypeVar("_Result")
 
 
 class PendingCommand(msgspec.Struct, frozen=True):
-    """A command that a partition lacks. `partition` is None for a halt, which is for whichever lists its instrument."""
+    """A kill switch or a halt that has yet to be sequenced in `partition`.
+
+    `partition` is None for a halt, which goes to whichever partition lists the instrument.
+    """
 
     command: EmergencyCommand
     partition: str | None
@@ -66,7 +71,7 @@ class PendingCommand(msgspec.Struct, frozen=True):
 
 
 class NotKeptError(Exception):
-    """No file could take a command. The text has the reason for each."""
+    """Neither the main file nor the spare file could store a command. The message has the reason for each."""
 
 
 def name_command(command: EmergencyCommand) -> str:
@@ -81,12 +86,12 @@ class PendingCommands:
         self.path = data_dir / FILE_NAME
         digest = hashlib.sha256(os.fsencode(data_dir.resolve())).hexdigest()[:16]
         self._spare_directory = SPARE_DIRECTORY / f"ordinal-{digest}"
-        """It is private, because anyone may be able to make hard links to a file that they can reach."""
+        """The spare file's directory. It is private, so that other users cannot make a hard link to the file."""
         self.spare_path = self._spare_directory / FILE_NAME
         self._run_dir = data_dir / "run"
 
     def reserve(self) -> None:
-        """Make room for commands while the disk has some. Raises OSError."""
+        """Preallocate the file, so that commands can be stored even after the disk has filled up. Raises OSError."""
         with self._open_for_adding(self.path) as descriptor:
             size = os.fstat(descriptor).st_size
             if (missing := _RESERVED_SLOTS * _SLOT_BYTES - size) > 0:
@@ -103,13 +108,13 @@ class PendingCommands:
         return self._read_commands(self.path, self.spare_path)
 
     def read_spare(self) -> list[PendingCommand]:
-        """Return the commands that the data directory could not take, oldest first. Raises OSError."""
+        """Return only the commands in the spare file, oldest first. Raises OSError."""
         return self._read_commands(self.spare_path)
 
     async def add(self, commands: Sequence[PendingCommand]) -> list[str]:
-        """Store commands durably, except for repeats. Raises NotKeptError.
+        """Store commands durably, skipping those that are already stored. Raises NotKeptError.
 
-        Return why the data directory could not take them, if they are in the spare file.
+        If the commands had to go to the spare file, return why the main file failed. Otherwise return an empty list.
         """
         problems: list[str] = []
         for path in (self.path, self.spare_path):
@@ -149,7 +154,8 @@ class PendingCommands:
     ) -> list[PendingCommand]:
         if not self._has_file(path):
             return []
-        # The lock waits for a stalled write, which would bring its command back. Reading works on a read-only disk.
+        # Take the lock first: a stalled write that finished after this removal would bring its command back. Open the
+        # file read-only, so that a read-only disk causes no error unless there is something to remove.
         with _open(path, os.O_RDONLY) as reading:
             fcntl.flock(reading, fcntl.LOCK_EX)
             if is_abandoned.is_set():
@@ -174,7 +180,7 @@ class PendingCommands:
             return os.pread(descriptor, size, 0)
 
     def _has_file(self, path: Path) -> bool:
-        """Return False if a file does not exist, or is a spare file that another user may have written."""
+        """Return whether a file exists. A spare file that another user may have written counts as missing."""
         is_spare = path is not self.path
         try:
             if is_spare and not self._is_spare_private():
@@ -213,15 +219,17 @@ class PendingCommands:
         sync_directory(SPARE_DIRECTORY)
 
     def _is_spare_private(self) -> bool:
-        # Only its owner can replace an entry of a sticky directory, so it stays the one that was checked.
+        # The directory cannot be swapped after this check. Its parent has the sticky bit, so only the owner can replace
+        # it.
         found = self._spare_directory.lstat()
         is_private = not found.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
         return stat.S_ISDIR(found.st_mode) and is_private and found.st_uid == self._find_owner()
 
     def _find_owner(self) -> int:
-        """Return the venue's Unix user, who has created the run directory. The data directory may be root's.
+        """Return the venue's Unix user ID, which is that of the run directory's owner.
 
-        Raises PermissionError if that is unknown, and need not be the user of this process.
+        The data directory itself may belong to root. Raises PermissionError if the owner cannot be read, and may differ
+        from the user of this process.
         """
         try:
             return self._run_dir.stat().st_uid
@@ -231,16 +239,18 @@ class PendingCommands:
                     return self.path.parent.stat().st_uid
             return os.geteuid()
         except OSError as error:
-            # Whoever gets as far as a broken disk's error may enter the data directory, as root always may.
+            # An I/O error, unlike a permission error, shows that this user may enter the data directory, and so is
+            # taken to be the venue's user. That proves nothing for root, who may enter any directory.
             if isinstance(error, PermissionError) or os.geteuid() == 0:
                 raise PermissionError(_OTHER_USER) from error
             return os.geteuid()
 
 
 async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> _Result:
-    """Call a function that changes a file, and set its event once nobody waits for it any longer.
+    """Call `change` with a timeout. It receives an event, which is set once the caller has stopped waiting.
 
-    If it gets the file's lock only then, it must change nothing: it could undo what the operator has done since.
+    `change` must check the event after it gets the file's lock, and do nothing if it is set. A late change could undo
+    what the operator has done in the meantime.
     """
     is_abandoned = threading.Event()
     try:
@@ -252,7 +262,8 @@ async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> 
 async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = _DISK_TIMEOUT_S) -> _Result:
     """Call a function that uses a disk. Raise TimeoutError if it takes too long, although it may still complete.
 
-    It has a thread of its own, because the loop joins those of its executor when it ends.
+    The function runs in its own daemon thread. In the event loop's executor, a stuck call would keep the process from
+    exiting, because the loop joins those threads when it closes.
     """
     outcome: Future[_Result] = Future()
     outcome.set_running_or_notify_cancel()
@@ -289,12 +300,12 @@ def _write(descriptor: int, data: bytes, offset: int) -> None:
 
 
 def _split(data: bytes) -> dict[int, bytes]:
-    """Return the slots for commands, by their offsets."""
+    """Split a file's contents into slots, by offset. The first slot, with the stamp, is left out."""
     return {offset: data[offset : offset + _SLOT_BYTES] for offset in range(_SLOT_BYTES, len(data), _SLOT_BYTES)}
 
 
 def _encode(pending: PendingCommand) -> bytes:
-    """Return a slot. A reason that does not fit is cut, and after it the author: the command matters more."""
+    """Encode a command as a slot. If it does not fit, truncate its reason and then its author, rather than lose it."""
     room = _SLOT_BYTES - CHECKSUM_BYTES
     while len(text := msgspec.json.encode(pending)) > room:
         command = pending.command
@@ -309,7 +320,7 @@ def _encode(pending: PendingCommand) -> bytes:
 
 
 def _decode(slot: bytes) -> PendingCommand | None:
-    """Return None for a slot that is empty, or whose write was interrupted and so has not been reported as done."""
+    """Decode a slot. Return None if it is empty or torn. A torn write was never confirmed to the operator."""
     if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or (body := strip_checksum(slot)) is None:
         return None
     return msgspec.json.decode(bytes(body).rstrip(b"\0"), type=PendingCommand)

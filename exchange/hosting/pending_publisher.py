@@ -1,12 +1,13 @@
 """Puts the operator's pending commands into a sequencer's log, ahead of every later order (decision 224).
 
-An outage need not end with a start. A sequencer that was frozen, or whose disk stalled, simply goes on with the orders
-that have queued up. So this must not depend on how the outage ends. The sequencer appends nothing for a peer unless the
-publisher has looked at the pending commands within the last CHECK_INTERVAL_NS. A command waits that long before it says
-that it is pending.
+It is not enough to read the pending commands when the sequencer starts. A sequencer that was frozen, or whose disk
+stalled, resumes without a restart, and would go straight on with the queued orders. So before the sequencer appends a
+peer's records, it checks for pending commands, unless it has done so within the last CHECK_INTERVAL_NS. The operator's
+command waits for the same interval before it reports that it is pending. No order can overtake it after that.
 
-A command stays pending until its record is durable. After a crash in between, it is appended again, and the matcher
-rejects the repeat. This cannot undo an `unkill` or a `resume`, because those remove the pending command first.
+A command stays pending until its record is durable. If the sequencer crashes before it has removed the command, it
+appends it again, and the matcher rejects the repeat. A repeat cannot undo an `unkill` or a `resume`, because those
+remove the pending command first.
 """
 
 import asyncio
@@ -51,7 +52,7 @@ class _Listings:
                     self._state.apply(decode_reference_data(record.payload))
                     self._next = StreamPosition(record.stream_position + 1)
         except (LogError, OSError):
-            return True  # the matcher decides
+            return True  # the listings are unknown, so append the halt and let the matcher decide
         return symbol in self._state.instruments
 
 
@@ -67,12 +68,19 @@ class PendingPublisher:
         self._stamp = b""
         self._problem = ""
         self._waiting: list[PendingCommand] = []
-        """The commands for other sequencers, and the halts of instruments that no partition lists."""
+        """The pending commands that have not been appended here.
+
+        After each check, only two kinds remain: commands for other sequencers, and halts of instruments that none of
+        this sequencer's partitions lists.
+        """
         self._appended: set[PendingCommand] = set()
         self._removals: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
-        """Append what is pending now, and have the sequencer ask for more. Raises OSError if that is unknown."""
+        """Append the commands that are pending now, and make the sequencer check for new ones before it appends.
+
+        Raises OSError if the pending commands cannot be read.
+        """
         if self._listings:
             self._read()
             self._append_waiting()
@@ -90,7 +98,8 @@ class PendingPublisher:
             return
         self._checked_at = now
         try:
-            # A halt that waits for its instrument may have been removed, which does not change the stamp.
+            # Reread while any command is waiting. It may have been removed since, and a removal does not change the
+            # stamp.
             if self._waiting or self._commands.read_stamp() != self._stamp:
                 self._read()
             self._problem = ""
@@ -99,7 +108,7 @@ class PendingPublisher:
                 self._problem = reason_of(error)
                 log.error("pending commands cannot be read", reason=self._problem)
             self._stamp, self._waiting = b"", []
-            with suppress(OSError):  # a broken data directory is what the spare file is for
+            with suppress(OSError):  # the spare file exists for this case, so still try to read it
                 self._waiting = [it for it in self._commands.read_spare() if it not in self._appended]
         self._append_waiting()
 
@@ -140,7 +149,8 @@ class PendingPublisher:
         return [name for name in self._listings if name == pending.partition]
 
     async def _remove_when_durable(self, appended: set[PendingCommand], ends: dict[Appender, End]) -> None:
-        while any(appender.durable < end for appender, end in ends.items()):  # noqa: ASYNC110 - no order pays for this
+        # Poll, because a notification would add work to the commit of every order.
+        while any(appender.durable < end for appender, end in ends.items()):  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         try:
             await self._commands.remove(appended.__contains__)

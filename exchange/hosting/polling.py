@@ -45,7 +45,7 @@ _Status = TypeVar("_Status", bound=ProcessStatus)
 NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"
 NO_INDEXER = "no indexer responds"
 _HEAD_START_S = 0.25
-"""How long an indexer is waited for before the next one is asked as well."""
+"""The seconds to wait for one indexer's reply before the next indexer is asked as well."""
 _RUNBOOK = "docs/venue/cluster.md"
 _STALL_RUNBOOK = f"({_RUNBOOK}, A stalled disk)"
 _STALL_RESPONSES = {
@@ -99,7 +99,11 @@ class StatusPoller:
         await asyncio.gather(*(self._poll(name) for name in self.latest))
 
     async def _poll_node(self, node: str, names: Iterable[str], group: asyncio.TaskGroup) -> None:
-        """Poll another node with one request. A process that misses it is polled singly, and meanwhile left out."""
+        """Poll all processes of another node with one request.
+
+        A process that does not reply in time is polled separately, with a longer timeout. It is left out of the shared
+        request until that poll has ended.
+        """
         due = [name for name in names if name not in self._late or self._late[name].done()]
         statuses = await self._client.fetch_prompt(node, due) if due else {}
         for name in due:
@@ -132,7 +136,10 @@ def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> di
 
 
 def list_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> list[_Status]:
-    """Return the documents of a kind of which a process can have several: decoders and auditors, or HTTP servers."""
+    """Return all documents of one kind. Unlike `select_statuses`, this can return several per process.
+
+    For example, the decoders and the auditors of a process each have a DecoderHostStatus.
+    """
     return [part for result in polled.values() for part in select_parts(result.status, kind)]
 
 
@@ -183,14 +190,15 @@ def list_supervisors(config: ProcessConfig) -> list[str]:
 
 
 def list_indexers(config: ProcessConfig) -> list[str]:
-    """Return the names of the indexers, that of the process's own node first."""
+    """Return the names of the indexers. The indexer of this process's own node comes first."""
     return [config.nodes[name].indexer for name in sorted(config.nodes, key=lambda name: name != config.node)]
 
 
 def select_indexer(config: ProcessConfig, polled: Mapping[str, PollResult]) -> IndexerStatus | None:
-    """Return the one view of the partitions that a process reports, or None if no indexer responds.
+    """Return the status of the indexer from which to report the partitions, or None if no indexer responds.
 
-    A ready indexer on its own node is used even if it reaches no leader, because that node then cannot trade.
+    The indexer of this process's own node is preferred if it is ready. That holds even if it reaches no leader: the
+    node then cannot trade, and its health must show that.
     """
     statuses = (find_part(polled.get(name, NOT_POLLED).status, IndexerStatus) for name in list_indexers(config))
     own = None if config.node is None else config.nodes[config.node].indexer
@@ -231,13 +239,13 @@ async def fetch_own_slowness(config: ProcessConfig) -> SlowServer | None:
 
 
 def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
-    """Return what any indexer has found, once for each partition and server."""
+    """Return the log damage that the indexers report, with one entry for each pair of partition and server."""
     indexers = select_statuses(polled, IndexerStatus).values()
     return list({(it.partition, it.server): it for status in indexers for it in status.damage}.values())
 
 
 def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> str:
-    """Return the reason of a partition that has no leader. `suspect` is its last one, if an election is overdue."""
+    """Explain why a partition has no leader. `suspect` is its last leader if an election is overdue, or else None."""
     full = [store.server for store in list_stores(polled) if store.is_stopped or not store.free_bytes]
     if full:
         return f"has no leader: the store is full on {', '.join(full)}"
@@ -307,7 +315,7 @@ def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Finding]:
 
 
 class PartitionPoller:
-    """Polls on demand. `reasons` says, for each sequencer, why its last poll failed, and is "" after a success."""
+    """Polls the status of all partitions on demand. `reasons` says why each sequencer's last poll failed, or is ""."""
 
     def __init__(self, client: StatusClient, config: ProcessConfig) -> None:
         self._client = client
@@ -334,7 +342,10 @@ class PartitionPoller:
         return [entry for status in statuses.values() for entry in status.partitions]
 
     async def _poll_indexers(self) -> list[PartitionStatus] | None:
-        """Ask one indexer after another, until one reaches every leader. A silent one does not hold up the next."""
+        """Ask the indexers in turn, until one reports that it reaches every leader.
+
+        If an indexer has not replied after _HEAD_START_S, the next one is asked in parallel.
+        """
         reason, self.is_running = NO_INDEXER, False
         unasked = list_indexers(self._config)
         polls: set[asyncio.Future[dict[str, IndexerStatus]]] = set()

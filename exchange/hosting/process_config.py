@@ -41,14 +41,14 @@ _Group = TypeVar("_Group")
 class LimitTable:
     """Every `[limits]` key with its value. Read it with `select`.
 
-    Each component declares its limits as a dataclass in its own package. The table has no field per group because
-    this package cannot import the gateway.
+    Each component declares its group of limits as a dataclass in its own package. This class cannot have a field for
+    each group, because some groups are in `gateway`, which `exchange` must not import.
     """
 
     values: Mapping[str, int]
 
     def select(self, group: type[_Group]) -> _Group:
-        """Build a group of limits, such as StreamLimits. A field that is not a key gets its default."""
+        """Build a group of limits, such as StreamLimits. A field that is missing from the table gets its default."""
         return msgspec.convert(self.values, group)
 
 
@@ -138,9 +138,9 @@ class GatewayEntry:
     tls: TlsEntry | None = None
     message_log: bool = True
     demo_password: str | None = None
-    """The published password, if the venue may use it. A Logon without Password(554) then counts as having it."""
+    """The publicly known demo password, if the venue may use it. A Logon without Password(554) defaults to it."""
     venue_ports: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
-    """The port numbers of all gateways by session purpose, to name the right one for a Logon on another."""
+    """The ports of all gateways, by session purpose. A client that logs on at the wrong port is told the right ones."""
     served_elsewhere: tuple[str, ...] = ()
     """The session purposes for which a gateway on another node has a port."""
     read_on_demand: tuple[str, ...] = ()
@@ -180,12 +180,12 @@ class MonitorEntry:
     public_port: int | None = None
     """A second port, with only the public API."""
     public_host: str = ""
-    """The address of that port, if it is not `host`."""
+    """The address on which `public_port` listens, if it is not `host`."""
     public_url: str = ""
     trusted_proxies: tuple[str, ...] = ()
 
     def list_running(self, service: str) -> list[str]:
-        """Return the processes that run a service which is also a role, such as `gateway`."""
+        """Return the processes that run a service. The service must have the name of its role, as `gateway` does."""
         return [process for process, roles in self.roles.items() if service in roles]
 
     def list_readers(self) -> list[tuple[str, Role]]:
@@ -194,7 +194,7 @@ class MonitorEntry:
         return [(process, role) for process, role in placed if role.partition is not None]
 
     def name_check(self, process: str, service: str) -> str:
-        """Return the name of a service's health check: that of its process, which is not enough if it is shared."""
+        """Return the name of a service's health check: `PROCESS`, or `PROCESS SERVICE` if it has several roles."""
         return process if len(self.roles.get(process, ())) <= 1 else f"{process} {service}"
 
 
@@ -221,19 +221,22 @@ class ProcessConfig:
     market_data_partitions: tuple[str, ...] = ()
     """The symbol partitions on which a market data decoder runs."""
     jetstream: JetStreamAddress | None = None
-    """Set if the venue uses the JetStream engine. `sequencers` is then empty, and every partition's is JETSTREAM."""
+    """The address of the NATS cluster, or None on the local engine.
+
+    In a cluster, `sequencers` is empty, and every partition names JETSTREAM as its sequencer.
+    """
     node: str | None = None
     """The node on which the process runs. None on the local engine, and for a command."""
     nats_store: str | None = None
     """The store directory of the node's own NATS server, if it has one."""
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
-    """The nodes of a cluster, by name. Only indexers, monitors, auditors and commands have them."""
+    """The nodes of a cluster, by name. Only the configs of indexers, monitors, auditors and commands list them."""
     command_target: CommandTarget = field(default_factory=CommandTarget)
     accepts_clock: bool = False
-    """Whether the venue accepts each step of the system clock by itself (`venue.accept_clock`)."""
+    """Whether venue time follows every jump of the system clock, without asking the operator (`venue.accept_clock`)."""
     venue_id: str = ""
     needs_permit: bool = False
-    """Whether an empty log is begun only after `ordinal create` (exchange/hosting/creation.py)."""
+    """Whether starting with an empty log requires the permit that `ordinal create` writes (see `creation.py`)."""
 
     @property
     def services(self) -> tuple[str, ...]:
@@ -282,11 +285,15 @@ STARTUP_STREAMS = (
 )
 """Patterns of the streams that a start reads from position 0, in any partition and on either engine."""
 PERMANENT_PATTERNS = (*STARTUP_STREAMS, plans.STREAM, plans.REQUESTS)
-"""Patterns of the streams that retention keeps, and that the catalog of one host lists."""
+"""Patterns of the streams that retention never removes. On the local engine, the log's catalog indexes them."""
 
 
 def build_retention(config: ProcessConfig) -> Retention:
-    """Build the retention policy. Write access to checkpoint streams identifies the running decoder replicas."""
+    """Build the retention policy.
+
+    Retention must wait for the checkpoints of every configured replica. The access table shows which those are, because
+    each replica may write to a checkpoint stream.
+    """
     named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
     return Retention(
         config.history,

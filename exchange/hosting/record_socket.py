@@ -1,8 +1,8 @@
-"""The record socket: says which record a process's decoders are applying, and interrupts one (decision 258).
+"""The record socket, which reports the record that a process is applying, and can interrupt it (decision 258).
 
-A long record blocks the event loop, and with it the status socket. This socket is therefore served by a thread, which
-sleeps until it is asked. The request is a RecordInProgress to interrupt, or null. The reply is the current one, or
-null.
+A record that takes long to apply blocks the event loop, and with it the status socket. This socket is therefore served
+by a thread, which sleeps until it is asked. The request is the RecordInProgress to interrupt, or null to only ask. The
+reply is the current RecordInProgress, or null.
 """
 
 import signal
@@ -25,12 +25,15 @@ _REQUEST_BYTES = 1024
 _REQUEST_TIMEOUT_S = 1.0
 _RETRY_S = 0.1
 _LONG_S = 0.25
-"""Only a record that has been seen this long ago is interrupted, so that no request can pause an ordinary replica."""
+"""The seconds for which a record must have been seen in progress before it may be interrupted.
+
+This keeps a request from stopping a replica that is working normally.
+"""
 _DECODER: msgspec.json.Decoder[RecordInProgress | None] = msgspec.json.Decoder(RecordInProgress | None)
 
 
 class RecordServer:
-    """Serves the socket until the process exits. `list_replicas` returns the replicas that it runs at the time."""
+    """Serves the record socket until the process exits. `list_replicas` returns the process's current replicas."""
 
     def __init__(self, list_replicas: Callable[[], Iterable[DecoderDriver]]) -> None:
         self._list_replicas = list_replicas
@@ -46,7 +49,7 @@ class RecordServer:
             listener.bind(address)
         path.chmod(0o600)
         listener.listen()
-        # Not a handler of the event loop, which would run only after the record.
+        # Use a plain signal handler. One that was added to the event loop would not run until the record had finished.
         signal.signal(_INTERRUPT, lambda *_: self._interrupt())
         threading.Thread(target=self._serve, args=(listener,), name="records", daemon=True).start()
 
@@ -66,14 +69,14 @@ class RecordServer:
         current = next(filter(None, (replica.find_record() for replica in self._list_replicas())), None)
         if current != self._seen:
             self._seen, self._seen_at = current, time.monotonic()
-        # This fails if the client has given up, and an old request must not interrupt anything.
+        # Reply before interrupting. The send fails if the client has timed out, so a stale request interrupts nothing.
         connection.sendall(msgspec.json.encode(current))
         if unwanted is not None and unwanted == current and time.monotonic() - self._seen_at >= _LONG_S:
             self._unwanted = unwanted
             signal.pthread_kill(threading.main_thread().ident or 0, _INTERRUPT)
 
     def _interrupt(self) -> None:
-        """Run between two instructions of the main thread, which may have finished the record by now."""
+        """Interrupt the requested record, unless it has finished in the meantime. This is the signal handler."""
         unwanted, self._unwanted = self._unwanted, None
         for replica in self._list_replicas():
             if unwanted is not None and replica.find_record() == unwanted:

@@ -1,7 +1,7 @@
-"""Finds the processes of a release that this one cannot run beside (docs/venue/upgrade.md).
+"""Finds running processes whose release is too old to run beside this release (docs/venue/upgrade.md).
 
-A venue is upgraded during trading only from the previous release. A process shows its release in its status, as the
-latest rules that it knows.
+A rolling upgrade is possible only from the previous release. A process's release is inferred from `known_rules` in its
+status.
 """
 
 import asyncio
@@ -18,12 +18,15 @@ _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
 
 
 def reads_records(services: Iterable[str]) -> bool:
-    """Return whether a process with these services must know the venue's rules. One that only stores need not."""
+    """Return whether a process with these services interprets records, and so must know the venue's rules."""
     return not _STORAGE_SERVICES.issuperset(services)
 
 
 def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rules) -> str:
-    """Return the problem and its remedy if a process reads records without knowing the venue's rules, or else ""."""
+    """Return the problem and its remedy if a process is too old for the venue's `rules`, or else "".
+
+    A process that only stores records is exempt.
+    """
     hosts = {name: it for name, it in statuses.items() if isinstance(it, HostStatus)}
     old = sorted(name for name, it in hosts.items() if it.known_rules < rules and reads_records(it.services))
     if not old:
@@ -50,7 +53,7 @@ def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
 
 
 async def find_old_processes(client: StatusClient, names: Iterable[str], timeout_s: float | None = None) -> str:
-    """Ask the named processes, and return what `explain_old_processes` says of those that respond in time."""
+    """Poll the named processes, and return the result of `explain_old_processes` for those that reply in time."""
     statuses: dict[str, ProcessStatus] = {}
 
     async def fetch(name: str) -> None:

@@ -53,12 +53,15 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     finally:
         scrubbing.cancel()
         server.close()
-        follower.close()  # also if cancelled, as it is after the sequencer in a process that has both
+        follower.close()  # also on cancellation, which follows the stop of a sequencer in the same process
     return 0
 
 
 def _check_disk(config: ProcessConfig) -> None:
-    """Raise LogError if the directory may be a mount point. A retry succeeds once the disk is there. Raises OSError."""
+    """Check that the committer's directory is on its accepted disk, and is not an empty mount point.
+
+    Raises a retryable LogError if not, because the disk may still be mounted. Also raises OSError.
+    """
     entry, data_dir = config.committers[config.name], Path(config.data_dir)
     directory = Path(entry.directory)
     command_home = next(home.sequencer for home in config.partitions if home.name == COMMAND)

@@ -44,7 +44,10 @@ log = logger()
 
 Driver = DecoderDriver | ClockDriver
 INTERRUPTION_S = 60
-"""How long an interrupted replica waits for the quarantine. The command may have been refused, or may have died."""
+"""The seconds for which an interrupted replica waits for its record to be quarantined, before it retries the record.
+
+The quarantine may never come, because the operator's command may have been refused, or may have died.
+"""
 
 
 async def run_decoders(config: ProcessConfig, service: Service) -> int:
@@ -59,7 +62,7 @@ async def run_decoders(config: ProcessConfig, service: Service) -> int:
 
 
 async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDecision | None:
-    """Return after a shutdown, or if the replicas must start again. Return the decision that requires it, if any."""
+    """Run the replicas until a shutdown, or until they must restart. Return the decision that requires it, if any."""
     clients = service.connect()
     drivers = [_build_driver(config, role, clients) for role in config.select_roles(DECODER_SERVICE)]
     decoders = _Decoders(clients, config)
@@ -103,7 +106,8 @@ async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDe
 class _Decoders:
     """The decoders of a process. Each starts once its version is active.
 
-    `restart_due` follows a `decision`, or an interruption for which none has come.
+    `restart_due` completes when they must all restart. The cause is either an operator `decision`, or an interrupted
+    record that was not quarantined within INTERRUPTION_S.
     """
 
     def __init__(self, clients: dict[str, StreamClient], config: ProcessConfig) -> None:
@@ -119,7 +123,7 @@ class _Decoders:
         """Start the decoders among `drivers`, applying the operator decisions recorded so far."""
         decoders = [driver for driver in drivers if isinstance(driver, DecoderDriver)]
         if not decoders:
-            return  # clocks may not read the command partition
+            return  # only clocks are left, which have no access to the command partition
         await self._decisions.read()
         self._drivers = decoders
         for driver in decoders:
@@ -157,7 +161,7 @@ class _Decoders:
                 self.decision = decision
                 self._restart()
             elif isinstance(self.decision, PositionQuarantined):
-                self.decision = decision  # it may need a new process
+                self.decision = decision  # the later decision may need a new process, unlike a quarantine
 
     def _retry_later(self) -> None:
         self.close()
@@ -234,7 +238,8 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
         limits=config.limits.select(CheckpointLimits),
         encode=encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process,
         interval_ms=spec.limit_interval(stream_limits.delivery_interval_ms),
-        # A delivery of busts or function calls can take longer than hang_timeout_s.
+        # Show the supervisor that the process is not hung. One batch of busts or of function calls can take longer than
+        # hang_timeout_s.
         on_progress=partial(mark_progress, config.status_path),
         has_ticks=_has_ticks,
         history_s=stream_limits.history_s,
@@ -242,5 +247,5 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
 
 
 def _has_ticks(stream: str) -> bool:
-    """Return whether a stream grows with the clock: the ticks, or the user partitions' feed heartbeats."""
+    """Return whether a stream grows even in an idle market: the clock ticks, or a user partition's feed heartbeats."""
     return stream == clock.STREAM or stream.partition("/")[2] == ALL_PARTICIPANTS

@@ -41,7 +41,8 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         await service.wait([indexer.failed])
     except LogError as error:
         log.error("log cannot be used", reason=reason_of(error))
-        # An indexer that retention has overtaken resumes from the last index entry when it is restarted.
+        # Two errors are worth a restart. JetStream may be enabled again, and an indexer whose unread records were
+        # removed by retention resumes from the last index entry.
         return 1 if isinstance(error, HistoryRemovedError | JetStreamDisabledError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))

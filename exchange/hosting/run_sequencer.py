@@ -142,7 +142,8 @@ async def _start(
         for home in config.partitions
         if home.sequencer != config.name and home.name in repaired.reader.partitions
     ]
-    # Its orders would be abandoned, and its instruments could be listed again elsewhere.
+    # Refuse a config that drops a symbol partition. The partition's orders would be abandoned, and its instruments
+    # could be listed a second time in another partition.
     dropped = [
         f"partition.{name}: missing, but the log has this partition; add [partition.{name}] to the config"
         for name in PartitionKind.SYMBOL.select(repaired.reader.partitions)
@@ -180,7 +181,7 @@ async def _start(
 
 
 async def _wait_until_begun(sequencer: Sequencer, committers: list[CommitterLink], wait_s: int) -> None:
-    """Wait while committers copy the log, which can take any time. Raises LogError after `wait_s` without progress."""
+    """Wait for the committers to copy the log. Raises LogError only after `wait_s` seconds without progress."""
 
     def list_late() -> list[CommitterLink]:
         return [committer for committer in committers if committer.end < sequencer.log.end]
@@ -203,7 +204,7 @@ async def _wait_until_begun(sequencer: Sequencer, committers: list[CommitterLink
 
 
 async def _repair(config: ProcessConfig, committers: list[CommitterLink], accepted: bool, disk: Disk) -> Log:
-    """Open this venue's whole log. Raises LogError with the remedy if there is none."""
+    """Open the log, and repair it from the committers if necessary. Raises LogError, with a remedy, if that fails."""
     data_dir, limits = _find_directory(config), config.limits.select(StreamLimits)
     directory = log_directory(data_dir)
     expected = ExpectedLog(
@@ -226,7 +227,9 @@ async def _repair(config: ProcessConfig, committers: list[CommitterLink], accept
         if not expected.is_main and expected.mark is None:
             remedy = f"if this sequencer has never run, use `{format_command('create')}`; otherwise {remedy}"
         raise LogError(f"{directory}: {error}; {remedy}", error.retryable) from error
-    if expected.mark is None and repaired.end:  # or a crash before the first mark would look like an incomplete copy
+    # Record at once that the log exists. Otherwise, after an early crash, the next start would find a log without a
+    # `DurableMark`, and take it for an incomplete copy.
+    if expected.mark is None and repaired.end:
         save_empty_mark(disk, locate_mark(Path(config.data_dir), data_dir))
     return repaired
 

@@ -1,9 +1,10 @@
 """A file in the data directory that makes the venue open in safe mode (docs/venue/safe-mode.md).
 
-On one host, `restore` and `accept-loss` cannot write to the plan log, because no sequencer runs. They leave this file,
-and the next start records it. A process that no supervisor has held back may run before that, or read the record late.
-So the HTTP servers, the gateways and the payment of results treat the file like the record, and it stays until safe
-mode is left.
+On one host, `restore` and `accept-loss` cannot write to the plan log, because no sequencer is running. They leave this
+file instead, and the next start writes the safe mode record.
+
+A process that is started without a supervisor may run before that record exists, or may read it late. So the HTTP
+servers, the gateways and the payment of results also check for the file. It stays until the operator ends safe mode.
 """
 
 import os
@@ -17,7 +18,7 @@ _NAME = "safe-mode.json"
 
 
 class SafeModeRequest(msgspec.Struct, frozen=True):
-    """The author and the reason to record."""
+    """The author and the reason for the safe mode record."""
 
     who: str
     why: str
@@ -29,9 +30,10 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
 
 
 def has_request(data_dir: Path | str) -> bool:
-    """Return whether there is a request, recorded or not. Never raises.
+    """Return whether the request file exists, even if the plan log already has its record. Never raises.
 
-    A broken disk is no request: the monitor must go on serving kill switches, and one node must not stop a cluster.
+    A disk error counts as no request. The monitor must still serve kill switches then, and one node's broken disk must
+    not stop a whole cluster.
     """
     return os.path.exists(f"{data_dir}/{_NAME}")  # noqa: PTH110 - Path.exists raises for a broken disk, and is slow
 
@@ -48,6 +50,6 @@ def load_request(data_dir: Path) -> SafeModeRequest | None:
 
 def remove_request(data_dir: Path) -> None:
     """Remove the request durably, so that a crash cannot bring safe mode back. Raises OSError."""
-    if has_request(data_dir):  # a cluster has none, and its operator need not have a data directory
+    if has_request(data_dir):  # check first: on a cluster, the operator's host may have no data directory
         (data_dir / _NAME).unlink(missing_ok=True)
         sync_directory(data_dir)

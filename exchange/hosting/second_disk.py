@@ -1,9 +1,13 @@
-"""Tells the disk of an extra committer from its mount point, and from a disk that it has replaced (decision 256).
+"""Makes sure that an extra committer writes to the right disk (decision 256).
 
-A copy of the log in the wrong place would make records count as durable, while the real disk falls behind unnoticed. A
-recovery from that disk would then lose them. So an accepted directory gets a number, which the data directory records
-too, and a committer uses no directory with a lower one. The number only grows, so a first disk that is lost or has gone
-back still accepts the second. The committer's own file is written first, so a crash never causes a refusal.
+The committer's directory may be an empty mount point, or an old disk that has since been replaced. Records that were
+copied there would count as durable, while the real disk fell behind unnoticed. A recovery from the real disk would then
+lose them.
+
+So a directory gets a number when it is accepted. The number is stored both there and in the data directory, and a
+committer refuses a directory whose number is lower than the data directory's. A higher number is allowed, so that the
+second disk is still accepted if the data directory is lost or rolled back. For the same reason, the committer's file is
+written first: a crash between the two writes never causes a refusal.
 """
 
 import time
@@ -29,25 +33,25 @@ def explain_unknown_disk(data_dir: Path, committer: str, directory: Path) -> str
 
 
 def check_usable_disk(directory: Path) -> None:
-    """Raise OSError unless this user could accept a directory, and keep a log in it. Nothing is changed."""
+    """Raise OSError unless this user has the access to run `accept_disk` and to write a log there. Changes nothing."""
     check_writable(directory)
     check_writable(log_directory(directory))
     _load_number(directory / _NUMBER_FILE)
 
 
 def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:
-    """Durably let a committer use a directory, and no earlier one. Raises OSError."""
+    """Durably accept a directory for a committer. Those accepted earlier are refused from now on. Raises OSError."""
     record = _locate_record(data_dir, committer)
     own, recorded = _load_number(directory / _NUMBER_FILE), _load_number(record)
     if not own or own < recorded:
-        own = max(time.time_ns(), recorded + 1)  # a counter would begin again after a restore
+        own = max(time.time_ns(), recorded + 1)  # use the time, because a restore would reset a counter
         _save_number(directory / _NUMBER_FILE, own)
     if own != recorded:
         _save_number(record, own)
 
 
 def retire_disks(data_dir: Path, committer: str) -> None:
-    """Durably keep a committer from using any directory that has been accepted so far. Raises OSError."""
+    """Durably make a committer refuse every directory that has been accepted so far. Raises OSError."""
     _save_number(_locate_record(data_dir, committer), time.time_ns())
 
 

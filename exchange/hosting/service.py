@@ -26,9 +26,10 @@ if TYPE_CHECKING:
 EXIT_RESTART = 75
 """Exit code that requests a restart of the process. It does not indicate a failure."""
 EXIT_NO_RESTART = 78
-"""Exit code for a log that is damaged, lost or does not fit the config. Nothing else is exempt from retries.
+"""Exit code that tells the supervisor not to restart: the log is damaged, lost or does not fit the config.
 
-A retry could open a log that the operator is still repairing, or accept a replaced one that it has never seen before.
+Every other failure is retried. A retry in this case could open a log that the operator is still repairing, or accept a
+replacement log without the operator's consent.
 """
 
 
@@ -38,11 +39,11 @@ class Process:
     def __init__(self, config: ProcessConfig) -> None:
         self.config = config
         self.memory = MemoryServer() if "sequencer" in config.services and len(config.services) > 1 else None
-        """The way to the process's own sequencer, if it has one and anything else."""
+        """The in-memory transport to the process's own sequencer. None if it has no sequencer, or nothing else."""
         self.has_status = asyncio.Event()
         """Set once any service can be asked for its status."""
         self.replicas: tuple[DecoderDriver, ...] = ()
-        """The decoder replicas that it runs now."""
+        """The decoder replicas that the process is running."""
 
 
 class Service:
@@ -75,12 +76,12 @@ class Service:
             self.stop_requested.set_result(None)
 
     async def wait_for_free_space(self, disk: Disk, directory: Path, least_bytes: int) -> None:
-        """Wait for a stop or for `least_bytes` of free space in `directory`. An earlier restart would fail again."""
+        """Wait until `directory` has `least_bytes` free, or a stop is requested. An earlier restart would fail."""
         while disk.free_bytes(directory) < least_bytes and not self.stop_requested.done():
             await asyncio.wait((self.stop_requested,), timeout=1.0)
 
     async def wait(self, failures: Iterable[asyncio.Future[None]], start: asyncio.Future[Any] | None = None) -> None:
-        """Wait for a stop. If `start` or one of `failures` fails first, raise its error."""
+        """Wait until a stop is requested. If `start` or one of `failures` fails first, raise its error."""
         if start is not None:
             await asyncio.wait((self.stop_requested, start, *failures), return_when=asyncio.FIRST_COMPLETED)
             if start.done():
@@ -92,7 +93,7 @@ class Service:
 
 
 Body = Callable[[ProcessConfig, Service], Awaitable[int]]
-"""The code of a service. It returns an exit code, and has released its ports and connections by then."""
+"""The main function of a service. It releases its ports and connections, and then returns an exit code."""
 
 
 def exit_code_for(error: LogError | OSError) -> int:

@@ -1,8 +1,8 @@
 """Fetches the status of a venue's processes by name, on either engine.
 
-A process on the same node is read from its status socket. For any other, the supervisor of its node does that.
-A matcher's book socket and a process's record socket are reached in the same way, and so is the file with the time of
-the last backup.
+The status of a process on the same node is read from its status socket. For a process on another node, the request is
+relayed to that node's supervisor, which reads the socket. The same relay reaches a matcher's book socket, a process's
+record socket, and the file with the time of the last backup.
 """
 
 import asyncio
@@ -23,17 +23,20 @@ NODE = "node"
 """The name of a supervisor's status socket."""
 TIMEOUT_S = 2.0
 _PROMPT_S = 0.25
-"""How long a request for several processes waits for each. A slower one must not delay the others for long."""
+"""The timeout for each process in a request for several. It is short, so that one slow process delays no others."""
 _BOOK_TIMEOUT_S = 10.0
 _SAVE_TIMEOUT_S = 10.0
 _NETWORK_S = 0.5
-"""The additional time for a request to another node, so that a hung process is not mistaken for a lost node."""
+"""The seconds that are added to the timeout of a request to another node.
+
+That node's supervisor then times out first and says so. Otherwise a hung process would look like a lost node.
+"""
 _TIMED_OUT, _NOT_RUNNING = b"timed out", b"not running"
-"""A supervisor's replies in place of a status document."""
+"""The replies that a supervisor sends if it cannot get a status document."""
 
 
 class NodeUnreachableError(ConnectionError):
-    """A node's supervisor does not reply. The message continues a sentence that starts with the process's name."""
+    """A node's supervisor does not reply. The caller puts the process's name in front of the message."""
 
 
 class _StatusRequest(msgspec.Struct, array_like=True, tag=1):
@@ -43,7 +46,7 @@ class _StatusRequest(msgspec.Struct, array_like=True, tag=1):
 
 
 class _PromptRequest(msgspec.Struct, array_like=True, tag=2):
-    """Asks for a list with the reply to a _StatusRequest for each socket."""
+    """Asks for the status documents of several processes, with a short timeout. The reply has one entry per socket."""
 
     sockets: list[str]
 
@@ -80,7 +83,7 @@ def name_supervisor(node: str | None) -> str:
 
 
 class StatusClient:
-    """Reads the status sockets in `run_dir`, and asks through `relay` for processes on nodes other than `node`."""
+    """Fetches statuses: from the sockets in `run_dir` on its own `node`, and through `relay` from other nodes."""
 
     def __init__(self, run_dir: Path, relay: Relay | None = None, node: str | None = None) -> None:
         self.nodes: Mapping[str, NodeEntry] = {}
@@ -106,9 +109,9 @@ class StatusClient:
             raise NodeUnreachableError(f"{prefix}{error}") from error
 
     async def fetch_prompt(self, node: str, names: Sequence[str]) -> dict[str, StatusDocument]:
-        """Return the status of those processes of another node that respond promptly, with one request.
+        """Fetch the statuses of several processes on another node with one request. Omit those that are slow to reply.
 
-        `fetch` waits longer for the rest, and explains a failure.
+        Use `fetch` for the omitted ones. It waits longer, and explains a failure.
         """
         statuses = {}
         with suppress(OSError, ValueError):
@@ -120,7 +123,7 @@ class StatusClient:
         return statuses
 
     async def is_absent(self, name: str) -> bool:
-        """Return whether it is certain that nothing listens for a process's status. A silent process is not absent."""
+        """Return whether a process is certainly not listening on its status socket. A timeout does not prove that."""
         node = self.find_other_node(name)
         _, socket_name = self._locate(name)
         try:
@@ -134,7 +137,10 @@ class StatusClient:
         return False
 
     async def fetch_record(self, process: str, interrupt: RecordInProgress | None = None) -> RecordInProgress | None:
-        """Return the record that a process is applying, or None if it names none. Interrupt it if it is `interrupt`."""
+        """Return the record that a process is applying, or None if there is none or the process does not reply.
+
+        If that record equals `interrupt`, the process is also asked to abandon it.
+        """
         if (node := self.find_other_node(process)) is None:
             return await fetch_record(self._run_dir / f"{process}.sock", interrupt)
         try:
@@ -200,7 +206,7 @@ async def open_status_client(config: ProcessConfig) -> AsyncIterator[StatusClien
 
 @asynccontextmanager
 async def relay_statuses(operator: ProcessConfig, node: str | None, processes: Container[str]) -> AsyncIterator[None]:
-    """Answer other hosts' requests for the status of this node's supervisor and of its `processes`, if in a cluster."""
+    """Answer other hosts' requests about this node's supervisor and its `processes`. Does nothing on a single host."""
     run_dir, partitions = Path(operator.run_dir), {home.name for home in operator.partitions}
 
     async def read(request: _StatusRequest | _BookRequest | _RecordRequest | _BackupRequest, timeout_s: float) -> bytes:

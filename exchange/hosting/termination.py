@@ -13,14 +13,15 @@ from exchange.telemetry.log import hide_routine_events
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
 """The environment variable in which a supervisor passes its process ID to a child. The pytest fixture does too."""
 STOP_GATEWAY = signal.SIGURG
-"""The signal with which a supervisor stops only the gateway of a process. One that has no handler yet ignores it."""
+"""The signal that tells a process to stop only its gateway. SIGURG is ignored until a handler is installed."""
 _POLL_S = 0.25
 
 
 def exit_with_supervisor() -> None:
     """Have this process killed when its supervisor exits. Do nothing if it has no supervisor.
 
-    The child makes this request itself: the supervisor has threads, so Python code between fork and exec can deadlock.
+    The child arranges this itself, after it has started. The supervisor cannot do it between fork and exec, because it
+    has threads, and Python code could deadlock there.
     """
     supervisor = os.environ.pop(SUPERVISOR_PID, None)
     if supervisor is not None:
@@ -50,8 +51,9 @@ def handle_hangup(callback: Callable[[], None]) -> None:
         else:
             callback()
 
-    # The kernel signals only the session leader. An interactive shell forwards SIGHUP to its jobs, but make as the
-    # leader (`ssh -t HOST make run`) just waits for its child. Jobs of a shell are not polled, so `disown` works.
+    # When a terminal closes, the kernel sends SIGHUP only to the session leader. An interactive shell forwards it to
+    # its jobs, but `make` does not (`ssh -t HOST make run`). So poll the terminal if this process is in the leader's
+    # process group. A shell's jobs have their own groups and do not poll, so `disown` still works.
     if os.getpgrp() == os.getsid(0) and _has_terminal():
         poll_terminal()
 

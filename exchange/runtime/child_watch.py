@@ -4,16 +4,22 @@ from exchange.runtime.operating_system import read_activity
 
 CHECK_INTERVAL_S = 0.5
 _IDLE_CPU_S = 0.005
-"""The most CPU time that an idle child uses between two checks. One that polls for its parent's exit uses a little."""
+"""The CPU time between two checks, in seconds, below which a child counts as idle.
+
+It is above 0 because an idle child may still poll for its parent's exit.
+"""
 
 
 class ChildWatch:
-    """Watches one piece of a child's work. Call `check` every CHECK_INTERVAL_S seconds.
+    """Detects that a child process is stuck on one job. Call `check` every CHECK_INTERVAL_S seconds.
 
-    The child is stuck if it has been asleep or stopped for `idle_s` seconds, as in a deadlock, or if the work has taken
-    `overdue_s` seconds, as in an endless loop. A child that waits for a CPU or a disk is not idle.
+    The child is stuck in either of two cases:
 
-    Time is counted in checks, so a pause of the parent or of the whole machine costs the child at most one.
+    - It has been asleep or stopped for `idle_s` seconds, as in a deadlock. Waiting for a CPU or a disk does not count.
+    - The job has taken `overdue_s` seconds, as in an endless loop.
+
+    Time is measured by counting the checks. A pause of the parent or of the whole machine therefore counts as only one
+    interval, however long it lasts.
     """
 
     def __init__(self, pid: int, idle_s: float, overdue_s: float) -> None:

@@ -1,7 +1,7 @@
-"""Shares a resource between clients, so that none can hold it against the others.
+"""Shares a resource between clients, so that no client can starve the others.
 
-The next turn goes to the holder whose last one began longest ago. With plain round robin, a client that asks rarely
-would wait for one turn of each client that asks in a loop.
+Each request names its *holder*, such as a member or a token. The next turn goes to the holder that was served least
+recently. With plain round robin, an occasional client would wait for one turn of every busy client.
 """
 
 import asyncio
@@ -19,11 +19,11 @@ _Result = TypeVar("_Result")
 
 
 class FairQueue:
-    """Gives turns to `slots` holders at a time, and to each holder only one.
+    """Serves up to `slots` requests at a time, but never two of the same holder.
 
-    The next turn goes to the holder whose last one began longest ago. One that asks rarely therefore waits only for
-    a slot to become free, however many requests the others have queued. The caller must bound each holder's requests,
-    for example with `count`.
+    The next turn goes to the holder that was served least recently. An occasional client therefore waits only for a
+    free slot, however many requests the others have queued. The queue is unbounded: the caller must limit each holder's
+    requests, for example with `count`.
     """
 
     def __init__(self, slots: int = 1) -> None:
@@ -32,7 +32,7 @@ class FairQueue:
         self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
         self._turns = 0
         self._last_turns: dict[str, int] = {}
-        """The number of each holder's latest turn. They are forgotten when nobody has or wants a turn."""
+        """By holder: the value of `_turns` at its latest turn. Cleared whenever the queue becomes idle."""
 
     @property
     def is_busy(self) -> bool:
@@ -46,7 +46,10 @@ class FairQueue:
 
     @asynccontextmanager
     async def take_turn(self, holder: str) -> AsyncIterator[None]:
-        """Wait for a turn, and keep it during the block. Neither entering a free slot nor leaving it yields."""
+        """Wait for a turn, and keep it until the `async with` block ends.
+
+        If a slot is free, entering the block does not yield to the event loop. Leaving it never does.
+        """
         granted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(holder, deque()).append(granted)
         self._grant_turns()
@@ -80,13 +83,13 @@ class FairQueue:
 
 
 class PacedQueue:
-    """A FairQueue with one slot, whose turns together take at most `percent` of the time."""
+    """A FairQueue with one slot, which pauses between turns so that they use at most `percent` of the time."""
 
     def __init__(self, percent: int, clock: Callable[[], MonotonicNs]) -> None:
         self._queue = FairQueue()
         self._pacer = Pacer(percent, clock)
         self._mapping = FairQueue(sys.maxsize)
-        """Lets each holder have one copy of its items at a time."""
+        """Runs each holder's `map_slices` calls one at a time, so that they keep only one copy of items in memory."""
 
     def count(self, holder: str) -> int:
         """Return the number of a holder's requests that have a turn or wait for one."""
@@ -94,7 +97,7 @@ class PacedQueue:
 
     @asynccontextmanager
     async def take_turn(self, holder: str, max_charge_ns: int | None = None) -> AsyncIterator[None]:
-        """Wait for a turn and for the pause after earlier ones, and charge the duration of the block."""
+        """Wait for a turn, and for the pause that earlier turns require. See `Pacer.take_turn`."""
         async with self._queue.take_turn(holder), self._pacer.take_turn(max_charge_ns=max_charge_ns):
             yield
 
@@ -103,7 +106,8 @@ class PacedQueue:
     ) -> list[_Result]:
         """Return the result of `work` for each slice of `size` items. Other tasks run between the slices.
 
-        Items that fit in one slice need no turn. Otherwise they are copied once the holder's earlier calls have ended.
+        If all items fit in one slice, `work` runs at once, without a turn. Otherwise the call first waits for the
+        holder's earlier calls, and then works on a copy of the items.
         """
         if len(items) <= size:
             return [work(list(items))]

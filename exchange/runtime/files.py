@@ -1,7 +1,9 @@
 """Creates directories and files that survive a power failure, and keeps files with secrets private.
 
-Every layer may import this module. Syncing a file makes only its contents durable. Its name is an entry of its
-directory, which must be synced too, and so must the name of each directory above it.
+An fsync of a file makes only its contents durable. The file's name is an entry in its directory, so the directory needs
+an fsync too. The same is true of every directory further up the path.
+
+Every layer may import this module.
 """
 
 import errno
@@ -17,7 +19,7 @@ from pathlib import Path
 
 _GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _NO_FULL_SYNC = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
-"""How the file systems of macOS that lack F_FULLFSYNC, such as SMB, say so."""
+"""The errors that macOS returns if a file system, such as SMB, does not support F_FULLFSYNC."""
 
 
 def sync_file(descriptor: int) -> None:
@@ -61,10 +63,11 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
             break
         try:
             with _open_directory(parent) as descriptor:
-                # Not `sync_file`, which is slow on macOS. Syncing anything in `path` also flushes these entries.
+                # A plain fsync is enough, and much faster than `sync_file` on macOS. The next `sync_file` of anything
+                # in `path` flushes the drive's cache, and these entries with it.
                 os.fsync(descriptor)
         except OSError as error:
-            # A directory that we may only pass through cannot be opened, and the root of macOS is read-only.
+            # Skip a parent that cannot be synced: we may lack read permission, and the root of macOS is read-only.
             if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS):
                 raise
 
@@ -72,7 +75,7 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
 def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
     """Return the entries whose names match a pattern, sorted by name. A missing directory has none. Raises OSError.
 
-    `Path.glob` also finds nothing in a directory that it cannot read, so another user's log would look like no log.
+    Unlike `Path.glob`, this raises for an unreadable directory. Otherwise another user's log would seem not to exist.
     """
     try:
         names = os.listdir(directory)  # noqa: PTH208 - sorting and matching paths is many times slower
@@ -82,8 +85,8 @@ def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
 
 
 def check_writable(directory: Path) -> None:
-    """Raise OSError unless this user can store a file in a directory, or can create that directory. Nothing remains."""
-    if not directory.is_symlink():  # the missing target of a link cannot be created through it
+    """Raise OSError unless this user can write a file in a directory, or create the directory. Leaves no file."""
+    if not directory.is_symlink():  # do not resolve a dangling link: mkdir cannot create its target through it
         directory = directory.resolve()
     existing = next(filter(os.path.lexists, (directory, *directory.parents)))
     with tempfile.TemporaryFile(dir=existing, buffering=0) as probe:
@@ -93,7 +96,7 @@ def check_writable(directory: Path) -> None:
 def write_private_file(path: Path, text: str, owner: int | None = None) -> None:
     """Replace a file atomically and durably, with mode 0600. Create its directory if needed. Raises OSError.
 
-    If root calls it, the file goes to the user ID `owner`, if that is given.
+    If the process runs as root, the user ID `owner` becomes the file's owner.
     """
     if not path.parent.is_dir():
         make_directory(path.parent)
@@ -123,16 +126,16 @@ def make_output_private() -> None:
         return
     with suppress(OSError):
         os.fchmod(descriptor, stat.S_IMODE(mode) & ~_GROUP_AND_OTHERS)
-    if os.fstat(descriptor).st_mode & _GROUP_AND_OTHERS:  # it is another user's, or its file system has no modes
+    if os.fstat(descriptor).st_mode & _GROUP_AND_OTHERS:  # the file is another user's, or its file system has no modes
         print("warning: the output has a secret, and its file cannot be made private; move it", file=sys.stderr)
 
 
 def warn_if_readable(path: Path, contents: str) -> None:
-    """Warn on stderr if every user can read a file that has `contents`, such as "a private key".
+    """Warn on stderr if a file is world-readable. `contents` names the secret in it, such as "a private key".
 
-    Access for the file's group is taken to be deliberate.
+    A group-readable file gets no warning, because that is taken to be deliberate.
     """
-    with suppress(OSError):  # whoever reads the file reports this
+    with suppress(OSError):  # the code that reads the file reports this error
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & stat.S_IROTH and all(parent.stat().st_mode & stat.S_IXOTH for parent in path.resolve().parents):
             problem = f"has {contents}, and every user can read it (mode {mode:04o})"

@@ -1,11 +1,14 @@
 """Notices when the installed files of a running process are replaced or removed, as `pip install` does.
 
-Such a process still has its old code in memory, but fails whenever it needs a file: for a late import, a page of the
-console, or a child that answers a query.
+The process still has its old code in memory, but fails whenever it needs a file: for a late import, a page of the
+console, or a child process that answers a query.
 
-The installer's RECORD lists each file with its hash. It is read once, at the start, and each check then looks at the
-next few files. A file is read only if it has been touched since, so only other contents raise an alarm. Bytecode has no
-hash there. An editable checkout has no RECORD beside it and is not watched, because its files are meant to change.
+The installer writes a file named RECORD, which lists each installed file with its hash. The process reads that list
+once, at its start. Each check then looks at the next few files, and hashes those with a new ctime. A file that was only
+touched therefore raises no alarm.
+
+Bytecode is not watched, because RECORD has no hashes for it. Nor is an editable checkout, which has no RECORD beside
+it, and whose files are meant to change.
 """
 
 import base64
@@ -28,11 +31,11 @@ class _File(NamedTuple):
     name: str
     digest: str
     touched: UtcNs | None
-    """The ctime at which the contents were last found to be right. None until then."""
+    """The file's ctime when its hash was last verified, or None if it has never been hashed."""
 
 
 class Installation:
-    """The files of the three packages in the directory `site`, as they are now."""
+    """Watches the installed files of `exchange`, `gateway` and `ordinal` in the directory `site`."""
 
     def __init__(self, site: Path) -> None:
         self._site = site
@@ -45,18 +48,22 @@ class Installation:
                 self._files.extend(_File(name, digest, None) for name, digest, _ in rows if digest)
 
     def find_change(self) -> str:
-        """Return what has changed, or "". Another release is noticed at once, and a single file within some calls."""
+        """Describe a change to the installed files, or return "" if none is found.
+
+        The installation of another release is noticed at once. A single changed file may take several calls, because
+        each call checks only _FILES_PER_CHECK files.
+        """
         if self._record is None or not self._files:
             return ""
         try:
-            self._record.stat()  # its directory is named after the release
+            self._record.stat()  # fails after an upgrade, because the directory's name includes the release
             for _ in range(_FILES_PER_CHECK):
                 file = self._files[0]
                 path = self._site / file.name
                 touched = path.stat().st_ctime_ns
                 if touched > self._started and touched != file.touched:
                     if _hash(path, file.digest.partition("=")[0]) != file.digest:
-                        return f"{path} has been replaced"  # it stays first, until it is right again
+                        return f"{path} has been replaced"  # no rotation, so every call reports it until it is fixed
                     self._files[0] = file._replace(touched=touched)
                 self._files.rotate(-1)
         except (FileNotFoundError, NotADirectoryError) as error:
@@ -73,4 +80,4 @@ def _hash(path: Path, algorithm: str) -> str:
 
 
 INSTALLATION = Installation(Path(__file__).parents[2])
-"""That of this process."""
+"""The installation from which this process runs."""

@@ -1,8 +1,8 @@
 """Gives each line of output a priority if it goes to systemd-journald, so that `journalctl -p warning` finds it.
 
-journald reads a prefix such as `<4>` as the priority of a line, and removes it. Any other reader would keep it. So a
-line gets one only if its stream is the very socket that JOURNAL_STREAM names (systemd.exec(5)). The variable alone
-proves nothing, because a program whose output is redirected inherits it too.
+journald reads a prefix such as `<4>` as the priority of a line, and strips it. Any other reader would show the prefix.
+So it is added only if the stream is the socket that JOURNAL_STREAM names (systemd.exec(5)). It is not enough that this
+variable is set, because a program whose output is redirected inherits it too.
 """
 
 import io
@@ -39,14 +39,14 @@ def is_journald(descriptor: int) -> bool:
 
 
 def add_priority(text: str, priority: Priority, descriptor: int = STDERR) -> str:
-    """Return a text for a descriptor. For journald, each line gets the priority. Otherwise the text is unchanged."""
+    """Prefix each line with `priority` if `descriptor` is connected to journald. Otherwise return `text` unchanged."""
     if not is_journald(descriptor):
         return text
     return "".join(f"<{priority:d}>{line}" for line in _LINE.findall(text))
 
 
 class JournaldStream(io.TextIOWrapper):
-    """A standard stream whose lines are warnings on stderr and information on stdout, unless they have a priority."""
+    """A standard stream that adds a priority to each line that lacks one: WARNING on stderr, and INFO on stdout."""
 
     def __init__(self, binary: Any, encoding: str) -> None:
         super().__init__(binary, encoding, "backslashreplace", line_buffering=True)

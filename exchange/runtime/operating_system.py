@@ -1,7 +1,7 @@
-"""System calls that differ between platforms. Those that only Linux has fall back to POSIX (decision 86).
+"""System calls that differ between platforms. Each Linux-only call has a *fallback* for other systems (decision 86).
 
-`ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux. A name that only
-Linux has also needs a test of `sys.platform` in its own `if` statement, which is the only form that mypy understands.
+`ORDINAL_PORTABLE=1` in the environment forces the fallbacks, so that they can be tested on Linux. Code that uses a
+Linux-only name must also test `sys.platform` directly in its `if` statement, because mypy understands no other check.
 """
 
 import asyncio
@@ -31,18 +31,18 @@ from exchange.runtime.files import sync_file
 USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
 
 UNSENT_BYTES = 16_384
-"""See `limit_unsent_bytes`. This is half a second at 0.25 Mbit/s."""
+"""The unsent bytes that `limit_unsent_bytes` lets the kernel queue. They take half a second at 0.25 Mbit/s."""
 
 _POLL_S = 0.05
 """How often a fallback checks whether a process has exited."""
 _PR_SET_PDEATHSIG = 1
 _PIDFD_OPEN = 434
-"""The system call number on x86-64, ARM and RISC-V."""
+"""The number of the system call pidfd_open(2) on x86-64, ARM and RISC-V."""
 _PEER_CREDENTIALS = struct.Struct("3i")
 """`struct ucred`: process ID, user ID and group ID."""
 _libc = ctypes.CDLL(None, use_errno=True)
 _MAX_ADDRESS_BYTES = 103
-"""A socket address holds 107 bytes on Linux and 103 on macOS (unix(7))."""
+"""The longest path of a Unix socket on every platform. Linux allows 107 bytes, and macOS 103 (unix(7))."""
 _MAX_DESCRIPTORS = 2**20
 """The limit on open files that a process asks for. Linux allows no more by default."""
 _MACOS_OPEN_MAX = 10_240
@@ -50,7 +50,7 @@ _MACOS_OPEN_MAX = 10_240
 
 
 def _may_use(module: ModuleType, linux_name: str) -> bool:
-    """Return whether to use a name that only Linux has. Even there, it depends on how Python was built."""
+    """Return whether to use a Linux-only attribute of a module. Some Python builds lack it even on Linux."""
     return USES_LINUX_CALLS and hasattr(module, linux_name)
 
 
@@ -80,7 +80,8 @@ def raise_descriptor_limit() -> None:
 def close_descriptors(keep: int) -> None:
     """Close all descriptors except the standard streams and `keep`.
 
-    The limit on open files is no usable bound: it may be infinite, and most systems would try each number below it.
+    The highest open descriptor is looked up in /dev/fd. Closing every number up to the limit on open files would be too
+    slow: that limit may be infinite, and most systems try each number in turn.
     """
     os.closerange(3, keep)  # first, because the listing needs a free descriptor
     listed = []
@@ -127,7 +128,8 @@ async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Pa
     with ExitStack() as stack:
         address = stack.enter_context(unix_address(path))
         server = await asyncio.get_running_loop().create_unix_server(protocol_factory, address)
-        # Since Python 3.13 a closing server unlinks its address, which must therefore stay valid.
+        # Keep the directory's alias for as long as the server exists. Since Python 3.13, a server unlinks its address
+        # when it closes.
         weakref.finalize(server, stack.pop_all().close)
     path.chmod(0o600)
     return server
@@ -149,8 +151,8 @@ def connect_unix(path: Path) -> socket.socket:
 def check_port_free(host: str, port: int) -> None:
     """Raise OSError if a TCP port is in use, or cannot be bound for another reason.
 
-    Only Linux refuses a port on one address while it is in use on all addresses, and the reverse. Elsewhere, two
-    venues would both start, and local clients would reach only one of them.
+    Linux refuses to bind 127.0.0.1 while 0.0.0.0 has the same port, and the reverse. Other systems allow it, so two
+    venues would both start, and local clients would reach only one. On those systems, both addresses are probed.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     wildcard, loopback = ("::", "::1") if ":" in host else ("0.0.0.0", "127.0.0.1")
@@ -194,7 +196,7 @@ def name_unix_user(uid: int) -> str:
 
 
 def has_hung_up(connected: socket.socket) -> bool:
-    """Return whether the peer has closed a connection. Elsewhere than on Linux, unread input may hide that."""
+    """Return whether the peer has closed a connection. The fallback may miss the close while input is unread."""
     poll = select.poll()
     if sys.platform == "linux" and _may_use(select, "POLLRDHUP"):
         poll.register(connected, select.POLLRDHUP)
@@ -204,7 +206,7 @@ def has_hung_up(connected: socket.socket) -> bool:
 
 
 def count_unsent_bytes(connected: socket.socket) -> int:
-    """Return the output that the kernel holds because the peer has not taken it yet. The fallback returns 0."""
+    """Return the bytes in the kernel's send queue, which the peer has not received yet. The fallback returns 0."""
     if sys.platform == "linux" and _may_use(termios, "TIOCOUTQ"):
         with suppress(OSError, ValueError):  # the socket has just closed
             return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
@@ -214,8 +216,8 @@ def count_unsent_bytes(connected: socket.socket) -> int:
 def is_host_answering(connected: socket.socket) -> bool:
     """Return whether the host of a TCP peer answers our packets, even if its program reads nothing.
 
-    It does unless the kernel has repeated a packet, or probed a closed window, twice without an answer. Once is normal,
-    because Linux limits the rate of its answers to probes. The result is False for other sockets, and in the fallback.
+    The host counts as silent after two unanswered retransmissions, or two unanswered zero-window probes. One unanswered
+    probe is normal, because Linux rate-limits its answers. Returns False for a non-TCP socket, and in the fallback.
     """
     if sys.platform == "linux" and _may_use(socket, "TCP_INFO"):
         with suppress(OSError, ValueError):  # it is not a TCP socket, or it has just closed
@@ -225,10 +227,10 @@ def is_host_answering(connected: socket.socket) -> bool:
 
 
 def limit_unsent_bytes(connected: socket.socket) -> None:
-    """Have the kernel accept no more output of a TCP socket while UNSENT_BYTES of it wait for the network.
+    """Limit the data that the kernel queues for a TCP socket, and has not sent yet, to UNSENT_BYTES.
 
-    The kernel would otherwise queue megabytes, which take minutes on a slow link, and which the sender can no longer
-    replace or overtake. Bytes in transit do not count, so a fast link keeps its speed however long it is.
+    The kernel would otherwise queue megabytes, which take minutes on a slow link. The sender could neither replace that
+    data nor send anything ahead of it. Bytes in flight do not count, so a link with high latency keeps its throughput.
     """
     with suppress(OSError, AttributeError):  # it is not a TCP socket, it has just closed, or the option is missing
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
@@ -297,10 +299,10 @@ def open_pidfd(pid: int) -> int:
 
 
 class ProcessActivity(NamedTuple):
-    """Whether a signal or debugger has suspended a process, and the CPU time that it has used, in seconds.
+    """The scheduling state of a process, and the CPU time that it has used, in seconds.
 
-    A process is asleep if its main thread waits for something other than a CPU or a disk. macOS reports no
-    process as asleep.
+    A process is suspended if a signal or a debugger has stopped it. It is asleep if its main thread waits for something
+    other than a CPU or a disk. macOS never reports a process as asleep.
     """
 
     is_suspended: bool = False
@@ -366,10 +368,10 @@ def _is_same_file(one: Path, other: Path) -> bool:
 
 
 def suspend_process(pid: int) -> bool:
-    """Suspend a process of which some threads may be stuck on a disk. Return False if it cannot be signalled.
+    """Suspend a process, even if some of its threads are stuck on a disk. Return False if it cannot be signalled.
 
-    The kernel gives SIGSTOP to one thread, and the others stop only once that thread has taken it. So the signal is
-    addressed to a thread that is not stuck. That thread may get stuck just then, so call this repeatedly.
+    The kernel delivers SIGSTOP to one thread, and the others stop only after that thread has handled it. So the signal
+    is sent to a thread that is not stuck. The chosen thread may get stuck at that very moment, so call this repeatedly.
     """
     states = _read_thread_states(pid)
     try:
@@ -383,7 +385,7 @@ def suspend_process(pid: int) -> bool:
 
 
 def resume_process(pid: int) -> None:
-    """Let a process continue if it is suspended, and can be signalled."""
+    """Resume a suspended process. Do nothing if it cannot be signalled."""
     with suppress(OSError):
         os.kill(pid, signal.SIGCONT)
 

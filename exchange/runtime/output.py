@@ -1,11 +1,11 @@
-"""The standard streams of a long-running process, which must go on when nobody reads them.
+"""Keeps a long-running process from blocking when nobody reads its stdout or stderr.
 
-A write to a full pipe, to a terminal after Ctrl-S or to a stalled disk waits for ever, and would stop the event loop.
-O_NONBLOCK does not help: it has no effect on a file, and it would change the stream for the shell and for every other
-process that shares it. So only a thread writes, and everything else puts its lines in that thread's queue. If the queue
-is full or the write fails, lines are dropped and counted.
+A write to a full pipe, to a terminal after Ctrl-S or to a stalled disk blocks indefinitely, and would stop the event
+loop. O_NONBLOCK does not help: it has no effect on a file, and it would change the stream for the shell and for every
+other process that shares it. So a dedicated thread does the writing, and all other code puts its lines in that thread's
+queue. If the queue is full or the write fails, lines are dropped and counted.
 
-A command whose output is its result does not use this. It must wait for its reader.
+A command that prints a result does not use this module, because none of its output may be dropped.
 """
 
 import atexit
@@ -24,15 +24,21 @@ from typing import Any
 from exchange.runtime.journald import STDERR, JournaldStream
 
 OUTPUT_QUEUE_BYTES = 1024 * 1024
-"""The lines that wait for a stream's reader. Further ones are dropped."""
+"""The capacity of each stream's queue, in bytes. While the queue is full, new lines are dropped."""
 _HANDOVER_S = 0.002
-"""How long a line is waited for if no other is queued. With a healthy reader, a crash then loses no line."""
+"""How long `write` waits for the thread to write a line, in seconds, if the queue was empty.
+
+While the reader keeps up, each line is therefore written before `write` returns, and a crash loses none.
+"""
 _EXIT_S = 1.0
-"""How long an exit waits for the queue. The time for which the stream has already been stuck counts."""
+"""How long an exiting process waits for its queued lines, in seconds from the start of the write in progress."""
 
 
 class OutputQueue(io.RawIOBase):
-    """Writes to a descriptor on a thread. Once output flows again, that calls `on_dropped` with the lines lost."""
+    """Queues lines, and writes them to a descriptor on a thread.
+
+    When output flows again after lines were dropped, the thread calls `on_dropped` with their number.
+    """
 
     def __init__(self, descriptor: int, on_dropped: Callable[[int], object]) -> None:
         self.dropped_lines = 0
@@ -40,7 +46,7 @@ class OutputQueue(io.RawIOBase):
         self._on_dropped = on_dropped
         self._reported_lines = 0
         self._queue: deque[bytes] = deque()
-        """The first entry is being written."""
+        """The queued output, oldest first. An entry stays in the queue while the thread writes it."""
         self._queued_bytes = 0
         self._write_began = 0.0
         self._changed = threading.Condition()  # reentrant, because a finalizer or a signal handler may print
@@ -60,9 +66,12 @@ class OutputQueue(io.RawIOBase):
         return True
 
     def write(self, data: Any) -> int:
-        """Queue lines, or drop them. They are written in one system call, so that processes do not interleave."""
+        """Queue lines, or drop them if the queue is full.
+
+        The thread writes them in one system call, so that the lines of several processes do not interleave.
+        """
         lines = bytes(data)
-        if self._is_finished:  # the interpreter may have ended the thread while that held the lock
+        if self._is_finished:  # do not take the lock: the exiting interpreter may have ended the thread holding it
             if not self._queue and select.select([], [self._descriptor], [], 0)[1]:
                 _write_all(self._descriptor, lines)
             return len(lines)
@@ -99,7 +108,7 @@ class OutputQueue(io.RawIOBase):
                 has_room = is_written and self._queued_bytes < OUTPUT_QUEUE_BYTES // 2
                 unreported = self.dropped_lines - self._reported_lines if has_room else 0
                 self._reported_lines += unreported
-            if unreported:  # before the queue looks empty, so that an exit waits for this line too
+            if unreported:  # before the entry is removed, so that `finish` also waits for the warning
                 self._on_dropped(unreported)
             with self._changed:
                 self._queue.popleft()

@@ -1,6 +1,9 @@
 """Limits background work to a share of the time, so that it does not delay orders or health checks.
 
-A fixed rate would not do: a replay at that rate never catches up with a venue that produces reports faster.
+Work is *charged* by its duration, and must be followed by a proportional pause. At a share of 20%, 1 ms of work
+requires a pause of 4 ms.
+
+A fixed rate, in records per second, would not do: a replay would never catch up with a venue that exceeds that rate.
 """
 
 import asyncio
@@ -12,18 +15,21 @@ from typing import Any
 from exchange.runtime.times import SECOND_NS, MonotonicNs
 
 _SHORTEST_PAUSE_NS = 1_000_000
-"""The resolution of the event loop's timers. Shorter pauses between turns accumulate."""
+"""The shortest pause between turns, which is the resolution of the loop's timers. Shorter ones are added up."""
 _BURST_NS = 5_000_000
-"""The most work that a metered coroutine can save up. It then gets its share even if a busy loop wakes it late."""
+"""The largest burst of work that a coroutine in `meter` can earn by being idle.
+
+This lets the coroutine get its full share even if a busy event loop wakes it late.
+"""
 _MIN_BATCH_NS = 100_000
-"""The minimum charge for a batch, so that a coroutine also yields in simulated time, where work takes no time."""
+"""The minimum charge for a batch. In simulated time work takes no time, so `pause` would otherwise never yield."""
 
 
 class Pacer:
-    """Owes a pause in proportion to all work, and counts idle time against it.
+    """Inserts pauses so that work takes at most `percent` (1 to 100) of the time. Idle time counts as a pause.
 
-    Short work uses `take_turn`, and long work `meter` and `pause`; one pacer serves only one of the two. `percent` is
-    the share of the work, from 1 to 100.
+    Use `take_turn` for short pieces of work, or `meter` with `pause` for one long coroutine. Do not mix the two on one
+    pacer.
     """
 
     def __init__(self, percent: int, clock: Callable[[], MonotonicNs]) -> None:
@@ -35,7 +41,10 @@ class Pacer:
 
     @asynccontextmanager
     async def take_turn(self, max_charge_ns: int | None = None) -> AsyncIterator[None]:
-        """Wait for earlier turns and their pause, and charge the duration of the block. Leaving it does not yield."""
+        """Wait for the earlier turns and the pause that they require, and then run the `async with` block.
+
+        The block's duration is charged, up to `max_charge_ns`. Leaving the block does not yield to the event loop.
+        """
         async with self._turn:
             self._count_idle_time()
             if self._owed_ns >= _SHORTEST_PAUSE_NS:
@@ -49,7 +58,7 @@ class Pacer:
 
     @types.coroutine
     def meter(self, work: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
-        """Run `work`, and charge the time for which it holds the loop. Its waits for sockets and disks are free."""
+        """Run `work`, and charge the time for which it occupies the event loop. Time spent in awaits is not charged."""
         thrown: list[BaseException] = []
         while True:
             self._count_idle_time(_BURST_NS)
@@ -63,7 +72,7 @@ class Pacer:
                 yield awaited
             except BaseException as error:  # cancellation, or the failure of the awaited future
                 thrown.append(error)
-            del awaited  # a failed future refers to this frame through its traceback
+            del awaited  # avoid a reference cycle: a failed future's traceback refers to this frame
 
     async def pause(self) -> None:
         """Sleep if the work has used more than its share. Call it after each batch, inside `meter`."""

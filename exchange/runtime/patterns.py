@@ -1,4 +1,4 @@
-"""The constraint on a text field. `ordinal.api.schemas` has a copy for the member's client."""
+"""The msgspec constraint for a text field's pattern. `ordinal.api.schemas` has a copy for the member's client."""
 
 import msgspec
 

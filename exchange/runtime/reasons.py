@@ -1,4 +1,4 @@
-"""Formats exceptions for logs, status documents and error messages, and tells which causes can pass."""
+"""Formats exceptions for logs, status documents and error messages, and tells which errors are temporary."""
 
 import errno
 import socket
@@ -9,7 +9,7 @@ _TEMPORARY_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ENFILE, errno.
 
 
 def is_temporary(error: OSError) -> bool:
-    """Return whether an error lies in the host's present state, so that the same command may succeed later."""
+    """Return whether an error is caused by the host's current state, such as a full disk, so that a retry may work."""
     return error.errno in _TEMPORARY_ERRORS or _is_missing_address(error)
 
 

@@ -1,7 +1,8 @@
 """Formats the commands that errors and health checks recommend, so that they work when they are pasted.
 
-A process works on one venue or one ingester. It names that target once, at its start, as it sets up its log. Any layer
-can then recommend a command without knowing a path. Records and messages to members must not contain the result.
+A command needs the config and options of its *target*: the venue or the ingester that this process works on. The
+process sets the target once, when it sets up its logging. Any layer can then recommend a command without knowing a
+path. Never put such a command in a record, or in a message to a member.
 """
 
 import shlex

@@ -1,7 +1,8 @@
 """Starts tasks so that none can fail unnoticed (architecture, background work).
 
-asyncio reports a task's exception only when the task is freed, which is never while its owner refers to it. Only this
-module and a TaskGroup therefore create tasks. The member's client has copies in `ordinal.client.runtime`.
+asyncio reports a task's exception only when the task is freed. That never happens while the task's owner keeps a
+reference to it. So tasks may be created only by this module or by a TaskGroup. The member's client has copies of these
+functions in `ordinal.client.runtime`.
 """
 
 import asyncio
@@ -18,13 +19,16 @@ LONGEST_WAIT_REPORT_GAP_S = 60
 
 _TIME_LIMIT_STEPS = 4
 _LAST_POLL_S = 0.01
-"""Lets the event loop read its sockets once more, in case that it was blocked during the last step of a time limit."""
+"""The grace period before `limit_time` expires, in seconds.
+
+It lets the event loop read its sockets once more, in case the loop was blocked while the reply arrived.
+"""
 _IS_FATAL = "is_fatal"
-"""The key with which `fail_process` marks the context that it passes to the loop's exception handler."""
+"""The key that `fail_process` adds to an exception's context, to tell the loop's handler that the process must exit."""
 _Result = TypeVar("_Result")
 
 OnFailure = Callable[[Exception], object]
-"""Receives a task's exception. It must report it, or pass it to someone who does."""
+"""A callback for a task's exception. It must report the exception, or pass it to code that does."""
 
 
 def log_failure(error: Exception) -> None:
@@ -33,7 +37,7 @@ def log_failure(error: Exception) -> None:
 
 
 def fail_process(error: Exception) -> None:
-    """Log an unexpected exception with its traceback, and complete the future of `watch_process`."""
+    """Log an unexpected exception with its traceback, and make the process exit (see `watch_process`)."""
     context = {"message": "Exception in a task", "exception": error, _IS_FATAL: True}
     asyncio.get_running_loop().call_exception_handler(context)
 
@@ -46,7 +50,10 @@ def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_proce
 
 
 def start_awaited(work: Awaitable[_Result]) -> asyncio.Future[_Result]:
-    """Start a task whose result the caller reads as soon as it ends, unless it cancels it. Otherwise, use `spawn`."""
+    """Start a task that the caller will await at once, or cancel.
+
+    Nothing else reports the task's exception. If the caller might not await the task, use `spawn`.
+    """
     return asyncio.ensure_future(work)
 
 
@@ -59,8 +66,9 @@ def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
     try:
         error = future.exception()
     except asyncio.CancelledError:
-        # Raising it makes the task drop its traceback. Since Python 3.14, the frames of `asyncio.wait` in it refer
-        # back to the task, and many processes have no garbage collector to free that cycle.
+        # `exception()` is called even for a cancelled task, because raising the CancelledError makes the task drop its
+        # traceback. Since Python 3.14, that traceback can refer back to the task through the frames of `asyncio.wait`.
+        # Many processes have no garbage collector to free such a cycle.
         return
     if isinstance(error, Exception):
         on_failure(error)
@@ -74,7 +82,7 @@ def abandon(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def wait_for_first(*awaitables: Awaitable[object]) -> None:
-    """Wait until one is done, cancel the others, and raise its exception if it has one."""
+    """Wait for the first awaitable to finish, and cancel the others. If the first one failed, raise its exception."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -87,10 +95,13 @@ async def wait_for_first(*awaitables: Awaitable[object]) -> None:
 
 @asynccontextmanager
 async def limit_time(timeout_s: float | None, progress: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
-    """Like `asyncio.timeout`, but for the time in which a peer makes no progress, and this process could notice it.
+    """Raise TimeoutError if the `async with` block makes no progress for `timeout_s` seconds.
 
-    The time starts again whenever the result of `progress` changes. It is counted in steps, so a blocked event loop or
-    a pause of the process costs at most one, and a reply that has arrived meanwhile is still read.
+    The timeout restarts whenever the result of `progress` changes.
+
+    Unlike `asyncio.timeout`, this does not blame a peer for this process's own delays. The timeout is a chain of four
+    shorter timers, so a blocked event loop or a pause of the process uses up only one of them. A reply that has arrived
+    in the meantime is still read.
     """
     if timeout_s is None:
         yield
@@ -125,10 +136,11 @@ class _Countdown:
 
 
 def watch_process() -> asyncio.Future[str]:
-    """Return a future that completes with the reason once the process must exit. Call this once, in its main task.
+    """Return a future that completes, with the reason, when the process must exit. Call this once, in the main task.
 
-    That is after `fail_process`, or an exception in a thread. The exception has been logged by then. An exception in
-    a timer or another callback is only logged, because many of those handle the input of a single peer.
+    The process must exit after `fail_process`, or after an exception in a thread. The exception has been logged by
+    then. An exception in a timer or another callback is only logged. Many callbacks handle the input of a single peer,
+    which must not be able to stop the process.
     """
     loop = asyncio.get_running_loop()
     failure: asyncio.Future[str] = loop.create_future()
@@ -156,7 +168,7 @@ def watch_process() -> asyncio.Future[str]:
 
 @contextmanager
 def report_long_wait(report: Callable[[int], object]) -> Iterator[None]:
-    """Call `report` with the seconds that the context has lasted, after a few seconds and then at longer intervals."""
+    """Call `report` with the elapsed seconds while the `with` block runs: first after 5 s, then at longer intervals."""
 
     async def repeat() -> None:
         waited_s, gap_s = 0, FIRST_WAIT_REPORT_S

@@ -1,8 +1,10 @@
 """Types for points in time, and constants for durations. Every layer may import this module.
 
 The type of a point in time gives its clock and its unit. A duration is a plain number whose name ends with its unit,
-such as `timeout_ms`. mypy checks the NewTypes. The types of computed times are aliases, because every sum would need a
-conversion, which is a call at run time.
+such as `timeout_ms`.
+
+mypy checks the NewTypes. Times that result from arithmetic, such as deadlines, are only aliases of `int`. As NewTypes,
+they would need a conversion after every addition, and that is a function call at run time.
 """
 
 from typing import NewType, TypeAlias

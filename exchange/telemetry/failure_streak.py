@@ -4,7 +4,7 @@ _LASTING_FAILURES = 3
 
 
 class FailureStreak:
-    """The failures of some repeated work since its last success. `reason` is that of the latest, or ""."""
+    """Counts the consecutive failures of a recurring job. `reason` explains the latest failure, or is "" if none."""
 
     def __init__(self) -> None:
         self.reason = ""

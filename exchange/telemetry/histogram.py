@@ -29,7 +29,10 @@ BOUNDS_NS = tuple(bound * MICROSECOND_NS for bound in _BOUNDS_US)
 
 
 class Histogram(Struct):
-    """Counts of durations. `counts` has one entry per bound, not cumulative, and a last one for longer durations."""
+    """Counts durations in buckets, which are not cumulative.
+
+    `counts` has one entry for each of BOUNDS_NS, and a last entry for the durations above the highest bound.
+    """
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS_NS) + 1))
     sum_ns: int = 0

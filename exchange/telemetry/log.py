@@ -33,14 +33,15 @@ _ROUTINE_EVENTS = frozenset(
         "waiting for reference data",
     )
 )
-"""The info events of which every start or stop of a venue has dozens."""
+"""The routine info events, which `hide_routine_events` hides. Every start or stop of a venue logs dozens of them."""
 _LEVEL_COLOURS = {"warning": "\x1b[33m", "error": "\x1b[31m"}
 
 
 def _import_structlog() -> Any:
-    """Import structlog without rich, which its unused console renderer would load if installed.
+    """Import structlog without letting it import rich.
 
-    That import would take two thirds of a decoder process's start-up time, and also slows commands that do use rich.
+    structlog loads rich for a console renderer that Ordinal does not use. That import would take two thirds of a
+    decoder process's start-up time. It also slows the commands that do use rich.
     """
     rich = sys.modules.get("rich")
     sys.modules["rich"] = None  # type: ignore[assignment]  # the documented way to make an import fail
@@ -92,10 +93,10 @@ def last_error() -> str:
 
 
 def _remember_error(_logger: object, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Save an error for `last_error`. Must run after traceback formatting, because it uses the last line."""
+    """Save an error for `last_error`. This must run after `format_exc_info`, to get the last line of the traceback."""
     global _last_error  # noqa: PLW0603 - one process, one log
     if event["level"] == "error":
-        # The traceback of an exception group, such as a TaskGroup's, is drawn in a frame.
+        # Strip the ASCII box that Python draws around the traceback of an exception group, such as a TaskGroup's.
         last_line = event.get("exception", "").rstrip("\n +-").rpartition("\n")[2].lstrip(" |")
         reason = event.get("reason") or last_line
         _last_error = f"{event['event']}: {reason}" if reason else event["event"]
@@ -140,7 +141,8 @@ class _AsyncioEvents(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         message = record.getMessage()
-        # The further lines name the task or the callback, which only a traceback makes unnecessary.
+        # The lines after the first name the task or the callback. Keep them unless there is a traceback, which does
+        # too.
         source = message.partition("\n")[0] if record.exc_info else message
         if record.levelno >= logging.ERROR:
             logger().error("unexpected error", source=source, exc_info=record.exc_info)
@@ -168,16 +170,17 @@ def set_up_logging(process: str, level: str = "info") -> None:
         logger_factory=lambda *_: _StderrLines(),
         cache_logger_on_first_use=True,
     )
-    # Without a handler, Python writes to stderr. A command that hides its log thus still shows such an exception.
+    # A command hides its log with the level "critical". Install no handler then, so that Python itself prints asyncio's
+    # exceptions to stderr.
     logging.getLogger("asyncio").handlers = [] if level == "critical" else [_AsyncioEvents()]
 
 
 def set_up_server_logging(process: str, level: str = "info") -> None:
-    """Do what `set_up_logging` does, for a long-running process. From now on, no output waits for its reader."""
+    """Call `set_up_logging` for a long-running process, and make stdout and stderr drop lines instead of blocking."""
     set_up_logging(process, level)
     queue_output(lambda lines: logger().warning("log lines dropped", lines=lines))
 
 
 def logger(**values: object) -> Logger:
-    """Return a logger with `values` bound (partition, position, session, peer). May precede `set_up_logging`."""
+    """Return a logger that adds `values`, such as the session, to each line. This works before `set_up_logging`."""
     return cast(Logger, structlog.get_logger(**values))

@@ -1,4 +1,4 @@
-"""What a health check can find wrong. A check fails only through a `Problem`, and so always has a code to alert on."""
+"""The problems that health checks report. Every failed check has a `Problem`, so there is always a code to alert on."""
 
 from enum import Flag, StrEnum, auto
 
@@ -79,10 +79,11 @@ class Condition(Flag):
 
 
 class Problem(Struct, frozen=True):
-    """One thing that is wrong. `text` is for people, and `unmet` has the conditions that its check fails for it.
+    """One fault that a health check has found. `text` is for people, and `unmet` has the conditions that it breaks.
 
-    `subject` is what the alert names, if that is not the check. Checks that share a fault, such as the replicas of one
-    dead process, give the same subject, and so raise one alert. It must come from the config, never from traffic.
+    `subject` is the name in the alert, and defaults to the name of the check. Checks that share a fault give the same
+    subject, and so raise only one alert. An example is the replicas of one dead process. A subject must come from the
+    config, never from traffic.
     """
 
     code: Code
@@ -92,7 +93,7 @@ class Problem(Struct, frozen=True):
 
 
 class Finding(Struct, frozen=True):
-    """The problems of one check. It has none if it is healthy. `age_s` is the time since its position advanced."""
+    """The result of one health check: its problems, if any. `age_s` is the time since the checked position advanced."""
 
     name: str
     problems: tuple[Problem, ...]
@@ -100,7 +101,7 @@ class Finding(Struct, frozen=True):
 
     @classmethod
     def from_fault(cls, name: str, code: Code, text: str) -> "Finding":
-        """Return the finding of something that responds and has no position, such as a disk."""
+        """Return a finding with one problem, for a reachable component that has no log position, such as a disk."""
         return cls(name, (Problem(code, text),))
 
     def meets(self, conditions: Condition) -> bool:

@@ -1,7 +1,7 @@
 """The status documents that processes serve on their status sockets.
 
-Positions and levels are ends: counts of records, unless a field
-says log bytes. Other units are in the field names. Counters start at 0 when the process starts.
+A position or a level is an end, which is a count of records, unless its field is said to be in log bytes. Other units
+are in the field names. Counters start at 0 when the process starts.
 
 Give a new field a default, because processes of two releases run side by side during an upgrade.
 """
@@ -29,22 +29,27 @@ class LinkStatus(Struct):
 
 
 class ProcessStatus(Struct, kw_only=True):
-    """The fields of every status document. Its source sets the first two. A service's lacks those after `now`."""
+    """The fields that every status document has.
+
+    The reporting component sets `ready`, `sequencers` and `certificate_problems`. The rest is filled in when the
+    document is served. The fields from `rss_bytes` to `changed_files` describe a whole process, so they keep their
+    defaults in the status of a single service.
+    """
 
     ready: bool
     sequencers: dict[str, LinkStatus] = {}
     name: str = ""
     pid: int = 0
     started: UtcNs = 0
-    """Wall time since which the process or service has reported its status."""
+    """The wall time at which the process or service began to report its status."""
     now: UtcNs = 0
     """Wall time of this document."""
     rss_bytes: int = 0
     cpu_us: int = 0
     dropped_lines: int = 0
-    """The lines of its log that could not be written."""
+    """The number of log lines that the process has dropped, because it could not write them."""
     changed_files: str = ""
-    """How its installed files have changed since it started, if they have."""
+    """A description of an installed file that was replaced or removed since the process started, or ""."""
     certificate_problems: dict[str, str] = {}
     """What is wrong with the TLS certificate of a service's ports, by code."""
 
@@ -64,7 +69,7 @@ class PartitionStatus(Struct, omit_defaults=True):
     """The sequencing time of the last record."""
     venue_time: UtcNs = 0
     system_time: UtcNs = 0
-    """The system clock from which the partition derives `venue_time`, at the same moment."""
+    """The reading of the system clock at the same moment as `venue_time`, which is derived from it."""
 
 
 class ReplicaDifference(Struct):
@@ -93,7 +98,11 @@ class LogStatus(Struct):
 
 
 class RetentionStatus(Struct):
-    """The `history` policy, the free point in log bytes as last computed, and the number of segments processed."""
+    """The progress of retention.
+
+    `history` is the configured policy. `free_point` is the last computed free point, in log bytes. `segments` is the
+    number of segments that have been archived or removed.
+    """
 
     history: str
     free_point: int
@@ -112,7 +121,7 @@ class CommitterLinkStatus(Struct):
 
 
 RecordCounts = dict[str, dict[str, dict[str, int]]]
-"""Records by partition, stream or group of streams, and replica tag. The tag of an unreplicated writer is empty."""
+"""Record counts by partition, then by stream or group of streams, then by replica tag ("" if not replicated)."""
 
 
 class SequencerStatus(ProcessStatus, tag="sequencer"):
@@ -133,7 +142,7 @@ class SequencerStatus(ProcessStatus, tag="sequencer"):
     scrub_failure: str = ""
     """Why the background verification of the log has stopped. Empty while it runs."""
     index_failure: str = ""
-    """Why the log's catalog keeps failing to be stored, or ""."""
+    """The reason why writes of the log's catalog keep failing, or ""."""
 
 
 class ReplicationStatus(Struct):
@@ -147,7 +156,7 @@ class ReplicationStatus(Struct):
 
 
 class LogDamage(Struct, frozen=True):
-    """A message that a NATS server's copy of a partition lacks. `server` is None if no server has it."""
+    """A message that is missing from one NATS server's copy of a partition. `server` is None if all copies lack it."""
 
     partition: str
     server: str | None
@@ -161,19 +170,19 @@ class StoreStatus(Struct, frozen=True):
     free_bytes: int
     free_bytes_low: bool
     is_limited: bool
-    """Whether `free_bytes` is what the server's `max_file_store` leaves, because the disk has more."""
+    """Whether `free_bytes` is limited by the server's `max_file_store` setting, and not by the disk."""
     is_stopped: bool
     """Whether the server has disabled JetStream, as it does after a failed write."""
 
 
 class StallResponse(StrEnum):
-    """What a node has done about its NATS server, whose disk has stalled or whose link is congested."""
+    """A node's response when the disk of its NATS server has stalled, or its network link is congested."""
 
     SUSPENDED = "suspended"
     NEEDED = "needed"
-    """Nothing, because the other servers are not known to be a quorum."""
+    """The server keeps running, because the other servers are not known to form a quorum without it."""
     OUT_OF_REACH = "out_of_reach"
-    """Nothing, because it cannot find or signal the server's process."""
+    """The server keeps running, because the node cannot find or signal the server's process."""
 
 
 class DiskStall(Struct, frozen=True):
@@ -191,11 +200,15 @@ class SlowCause(StrEnum):
     SYNC = "sync"
     CONGESTION = "congestion"
     ROUTES = "routes"
-    """The server's routes have recently been full, but the node's link has room."""
+    """The server's connections to the other servers were recently backed up, although the node's link is not full."""
 
 
 class SlowServer(Struct, frozen=True):
-    """A NATS server that its node has found slow. One that only hands over has times instead of a `response`."""
+    """A NATS server that its own node has found to be slow.
+
+    For slow syncs or round trips, the server only hands over its leaderships, and `own_ms` and `others_ms` have the
+    measured times. For the other causes, `response` says whether the node has suspended the server.
+    """
 
     server: str
     cause: SlowCause
@@ -218,9 +231,9 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     """None if the node has no server of its own."""
     stall: DiskStall | None = None
     slow_servers: list[SlowServer] = []
-    """Of any node, because a slow node's own status may not arrive."""
+    """The slow servers of all nodes, because the status of a slow node itself may not reach the monitor."""
     index_failure: str = ""
-    """Why index entries or excerpts keep failing to be stored, or ""."""
+    """The reason why writes of index entries or excerpts keep failing, or ""."""
     retention_failure: str = ""
     """Why retention keeps failing, or ""."""
 
@@ -249,18 +262,18 @@ class CheckpointStatus(Struct):
     """The checkpoints of a decoder replica."""
 
     end: int
-    """Input end of the latest checkpoint."""
+    """The end of the input that the latest checkpoint covers."""
     digests: dict[int, str]
     """Recent state digests, by input end."""
     longest_pause_ns: int
     child_failures: int = 0
-    """Checkpoints that failed because their child process could not start, died or was stuck."""
+    """The number of checkpoints that failed because the child process could not start, died or was stuck."""
     failure: str = ""
-    """Why the latest checkpoint failed, if several in a row have."""
+    """Why checkpoints keep failing, or "". A single failure that may be temporary is not reported."""
 
 
 class TradingStatus(Struct):
-    """A matcher replica's market. The counts are by symbol, since the checkpoint that the replica last restored."""
+    """The trading state of a matcher replica. Counts are by symbol, and restart when it restores a checkpoint."""
 
     tape_end: int
     """The end of the trade tape that the replica has computed."""
@@ -268,14 +281,14 @@ class TradingStatus(Struct):
     phases: dict[str, str]
     """The name of the trading phase, by symbol. Settled contracts are left out."""
     orders: dict[str, int]
-    """Accepted new orders."""
+    """The number of new orders that were accepted."""
     trades: dict[str, int]
     volume: dict[str, Decimal]
-    """In the unit of OrderQty(38)."""
+    """The traded quantity, in the unit of OrderQty(38)."""
     suspended: list[str] = []
     """The participants whose credit budgets are suspended."""
     blocked_by_band: dict[str, int] = {}
-    """The number of rejected participants, for each instrument that its price band keeps from trading."""
+    """The instruments in which the price band blocks trading, each with the number of participants rejected."""
 
 
 class DecoderStatus(Struct, kw_only=True):
@@ -291,12 +304,12 @@ class DecoderStatus(Struct, kw_only=True):
     """Time since the last input, clock tick or audit pass."""
     version: str = ""
     emitted: int | None = None
-    """The records that a decoder has output for that input, in all of its streams. None for other roles."""
+    """The number of records that a decoder has output up to `position`, in all streams. None for other roles."""
     rewinds: int = 0
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""
     interrupted_ns: int | None = None
-    """The time since it was stopped in a record that it might have finished, or None if it was not."""
+    """The time since the replica was interrupted in a long-running record, or None if it was not interrupted."""
     checkpoint: CheckpointStatus | None = None
     """None for clocks and auditors."""
     start: int = 0
@@ -304,11 +317,14 @@ class DecoderStatus(Struct, kw_only=True):
     difference: str | None = None
     """The first mismatch that an auditor found."""
     trading: TradingStatus | None = None
-    """Only for a matcher that is running and has finished its replay."""
+    """The trading state. None unless the role is a running matcher that has finished its replay."""
 
 
 class RecordInProgress(Struct, frozen=True):
-    """The record that a decoder of this kind is applying. A process reports it even while its event loop is blocked."""
+    """The record that a decoder is applying at this moment. `kind` is the kind of the decoder, such as `matcher`.
+
+    A process can report this even while its event loop is blocked.
+    """
 
     kind: str
     partition: str
@@ -324,7 +340,7 @@ class RecordInProgress(Struct, frozen=True):
         return format_command("admin", f"quarantine {self.partition} {self.position} --decoder {self.kind} --why TEXT")
 
     def explain(self) -> str:
-        """Return why a process does not answer, as the continuation of a sentence that starts with its name."""
+        """Return why a process does not answer. The caller puts the process's name in front of the text."""
         return f"is busy: its {self.kind} is applying {self}; wait, or if that never ends: {self.quarantine_command}"
 
 
@@ -360,7 +376,7 @@ class DecoderHostStatus(ProcessStatus, tag="decoders"):
 
 
 class ClientEvent(StrEnum):
-    """What a FIX client has done."""
+    """The actions of a FIX client that a gateway counts."""
 
     REJECT = "reject"
     BUSINESS_REJECT = "business_reject"
@@ -385,9 +401,9 @@ class UnreadReports(Struct, frozen=True):
     """
 
     age_ms: int = 0
-    """The age of the oldest."""
+    """The age of the oldest unread report."""
     records: int = 0
-    """The number of records from the oldest unread report to the end of each user stream, in scope or not."""
+    """The number of user stream records from the oldest unread report on, including those outside the scope."""
 
 
 class SessionStatus(Struct):
@@ -402,18 +418,21 @@ class SessionStatus(Struct):
     next_in: int | None
     next_out: int | None
     in_flight: int
-    """Orders published and not yet answered."""
+    """The number of orders that have been published, but not yet answered."""
     disabled: bool = False
     drop_copy_lag: int | None = None
-    """User stream records that a drop-copy session has yet to process. None unless such a session is logged on."""
+    """The number of user stream records that a drop-copy session has yet to process.
+
+    None for other kinds of session, and while the session is not logged on.
+    """
     journal_end: int = 0
-    """The end of the session's journal when it had these sequence numbers."""
+    """The end of the session's journal at the time of `next_in` and `next_out`. It shows whose status is newest."""
     unread: UnreadReports | None = None
-    """None unless it is a drop copy of which this gateway has a current measurement."""
+    """The unread reports of a drop copy. None for other sessions, or if this gateway has no current measurement."""
     events: dict[str, int] = {}
     """The count of each ClientEvent on this gateway."""
     rejected_logons: int = 0
-    """The Logons with valid credentials that this gateway has rejected in the last 15 minutes, up to 100."""
+    """The number of Logons in the last 15 minutes that this gateway rejected despite valid credentials, up to 100."""
 
 
 def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:
@@ -425,17 +444,21 @@ def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:
 
 
 def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
-    """Return the unread reports of each drop copy, by name.
+    """Return the unread reports of each drop copy, by session name.
 
-    Several gateways measure each drop copy. The gateway to which the client is connected decides. If there is none,
-    the greatest age does. A session is left out while its own gateway has no measurement.
+    Several gateways measure each drop copy. If the client is connected, only the measurement of its gateway is used,
+    and the session is left out while that gateway has none. Otherwise the measurement with the greatest age is used.
     """
     ranked = sorted(rows, key=lambda row: (row.connected, -1 if row.unread is None else row.unread.age_ms))
     return {name: unread for name, unread in {row.name: row.unread for row in ranked}.items() if unread is not None}
 
 
 def select_latest_sessions(rows: Iterable[SessionStatus]) -> dict[str, SessionStatus]:
-    """Return each session's most recent status, by name. Every gateway that serves its purpose lists it."""
+    """Return each session's most recent status, by name.
+
+    Every gateway with a port for the session's purpose reports it. A gateway to which the client is connected wins, and
+    otherwise the gateway that has read furthest in the journal.
+    """
     return {row.name: row for row in sorted(rows, key=lambda row: (row.connected, row.journal_end))}
 
 
@@ -449,7 +472,7 @@ class RejectedLogon(Struct):
     session: str | None
     reason: str
     peer: str = ""
-    """The address and port."""
+    """The peer's address and port."""
     version: str | None = None
     """BeginString(8). This and `msg_seq_num` are None if no valid Logon arrived."""
     msg_seq_num: int | None = None
@@ -480,7 +503,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
 
     sessions: list[SessionStatus]
     rejected_logons: list[RejectedLogon]
-    """The most recent ones, oldest first."""
+    """The most recent rejected Logons, oldest first."""
     refdata: dict[str, int]
     """The applied end of each symbol partition's `refdata` stream."""
     operator: dict[str, int | None]
@@ -489,35 +512,35 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     stalled_partitions: list[str]
     full_ports: list[int]
     rejections: dict[str, int]
-    """Rejects by the code in Text(58)."""
+    """The number of rejects, by the code in Text(58)."""
     counters: GatewayCounters
     purposes: tuple[str, ...] = ("order_entry",)
-    """The session purposes for which the gateway has a port. `sessions` has only those."""
+    """The session purposes for which the gateway has a port. `sessions` lists no session with another purpose."""
     message_log_queued: int = 0
-    """The total that has been queued for the message logs, in bytes."""
+    """The total bytes that have been queued for the FIX message logs."""
     message_log_processed: int = 0
-    """The part of that total that no longer waits for the disk."""
+    """The bytes of `message_log_queued` that have left the queue."""
     garbled_messages: list[RejectedLogon] = []
-    """The most recent ones of each port, from sessions that were logged on."""
+    """The most recent garbled messages that each port has received from logged-on sessions."""
     stale_market_data: list[str] = []
-    """The partitions that it has reported to its market data subscribers as stale."""
+    """The partitions whose market data the gateway has reported to its subscribers as stale."""
     input_wait_ms: int = 0
     """The age of the oldest order-entry input that waits for a turn, because the venue is busy."""
     unmeasured_drop_copies: int = 0
-    """The number of drop copies whose unread reports it has failed to measure for some time."""
+    """The number of drop copies for which the gateway has been unable to measure the unread reports for some time."""
     order_latency: Histogram | None = None
-    """None without an order-entry port."""
+    """The times from reading a new order to writing its first report. None without an order-entry port."""
     reason: str = ""
     """What the gateway waits for before it opens its ports."""
     client_events: dict[str, dict[str, int]] = {}
     """By session purpose: the count of each ClientEvent."""
     unlisted_sessions: int = 0
-    """The number of idle sessions that `sessions` leaves out, as it does only in a large venue."""
+    """The number of idle sessions that are omitted from `sessions`. Only a large venue omits any."""
     is_adding_sessions: bool = False
-    """Whether some session of the applied reference data cannot log on yet."""
+    """Whether the gateway is still setting up sessions from new reference data, which cannot log on yet."""
 
     def has_sessions(self, names: set[str]) -> bool:
-        """Return whether these sessions can log on, given that the gateway has applied their reference data."""
+        """Return whether all these sessions can log on. The gateway must already have applied their reference data."""
         return not self.is_adding_sessions if self.unlisted_sessions else names <= {row.name for row in self.sessions}
 
 
@@ -525,9 +548,10 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
 
 
 class LedgerIndexes(Struct, frozen=True):
-    """The id of the last transaction that is executed, durable and visible to queries, as known to one service.
+    """The ids of the last transactions that a ledger service knows to be executed, durable and visible to queries.
 
-    `compute` >= `commit` >= `snapshot`. Only `compute` can decrease, when a sequencer loses records not yet durable.
+    These are `compute`, `commit` and `snapshot`, and `compute` >= `commit` >= `snapshot`. Only `compute` can decrease,
+    when a sequencer loses records that were not yet durable.
     """
 
     compute: int
@@ -539,11 +563,11 @@ class HttpServerStatus(ProcessStatus, kw_only=True):
     """What the ledger service and the monitor both report."""
 
     plan_log: int = 0
-    """The end that it has read in the plan log, which has the tokens."""
+    """The end up to which the service has read the plan log, from which it learns the API tokens."""
     http_disconnects: dict[str, int] = {}
-    """Connections that its ports have closed to protect themselves, by reason."""
+    """The number of connections that the service's ports have closed to protect themselves, by reason."""
     wrong_tokens: int = 0
-    """The wrong tokens and sign-in codes that its clients have presented."""
+    """The number of wrong tokens and sign-in codes that clients have presented."""
 
 
 class LedgerStatus(HttpServerStatus, tag="ledger"):
@@ -555,24 +579,24 @@ class LedgerStatus(HttpServerStatus, tag="ledger"):
     position: int
     """The end that the service has read in the clearing partition."""
     in_flight: int
-    """Submitted operations whose transactions are not committed yet."""
+    """The number of submitted operations whose transactions are not committed yet."""
     in_flight_age_ns: int
-    """Time since the oldest of them was submitted."""
+    """The time since the oldest operation in flight was submitted."""
     waiting_requests: int
     accounts: int
     holds: int
     transactions: dict[str, int]
-    """Committed transactions by status, without those that preceded the process's start."""
+    """The number of transactions committed since the process started, by status."""
     alerts: dict[str, int]
-    """Alerts by kind, over the ledger's whole history."""
+    """The number of alerts in the ledger's whole history, by kind."""
     failed_submissions: dict[str, int]
-    """Requests to submit that failed, by error code."""
+    """The number of failed submission requests, by error code."""
     log_reads: int
     overdrawn: int = 0
-    """Credit-checked participants that are blocked because they are beyond a line."""
+    """The number of credit-checked participants that are blocked because they have exceeded a credit line."""
     assets: int = 0
     functions: int = 0
-    """The function names, including removed ones."""
+    """The number of WebAssembly functions in the ledger, including removed ones."""
 
 
 # --- the supervisor and the monitor
@@ -603,10 +627,10 @@ class ChildStatus(Struct):
     deaths: int
     """Unexpected exits since the supervisor started."""
     last_death: str | None
-    """The exit code or signal of the last one, as text."""
+    """The exit code or signal of the last unexpected exit, as text."""
     roles: tuple[str, ...] = ()
     last_error: str = ""
-    """The error that the process logged before that exit, if any."""
+    """The last error that the process logged before its last unexpected exit, if any."""
 
 
 class NodeStatus(ProcessStatus, tag="node"):
@@ -615,7 +639,10 @@ class NodeStatus(ProcessStatus, tag="node"):
     processes: list[ChildStatus]
     open: bool = False
     disk_waits: list[str] = []
-    """The processes that keep a log and are blocked on a disk at this instant, as they also are in a normal sync."""
+    """The log-keeping processes that are blocked on disk I/O at this instant.
+
+    This alone does not show a stalled disk, because a normal fsync blocks too.
+    """
 
 
 def describe_disk_stall(process: str) -> str:
@@ -635,15 +662,16 @@ class Check(Struct, frozen=True):
 
     @property
     def alive(self) -> bool:
-        """Whether the component is working, even if it lags. Each replica pair needs one that is."""
+        """Whether the component is working, even if it lags. At least one replica of each pair must be alive."""
         return self.connected and self.current
 
 
 class StateDifference(Struct, frozen=True):
-    """The earliest known end, `position`, of `partition` at which the replicas' states differ.
+    """A divergence between the states of a decoder's two replicas.
 
-    `equal_at` is the last earlier end at which they matched, so they diverged between the two. It is None if the
-    reported digests do not go back that far.
+    `position` is the earliest end of `partition` at which the states are known to differ. `equal_at` is the last end
+    before it at which they matched, so they diverged between the two. `equal_at` is None if the reported digests do not
+    go back that far.
     """
 
     decoder: str
@@ -657,12 +685,12 @@ class StateDifference(Struct, frozen=True):
 
 
 class Cause(Struct, frozen=True):
-    """A problem that is no consequence of another. `check` names a check, or what several checks have in common."""
+    """A root cause: a problem that does not follow from another. `check` is a check's name, or a `Problem.subject`."""
 
     check: str
     code: str
     rank: int = 0
-    """From 1, which stops trading, to 5, which only warns. It is 0 unless a monitor since release 2.0 has set it."""
+    """The urgency, from 1 (trading has stopped) to 5 (only a warning). A monitor before release 2.0 leaves it at 0."""
     reason: str = ""
 
 
@@ -673,7 +701,7 @@ class Health(Struct, frozen=True):
     checks: tuple[Check, ...]
     state_differences: tuple[StateDifference, ...] = ()
     causes: tuple[Cause, ...] = ()
-    """The most urgent first."""
+    """The root causes, the most urgent first."""
 
 
 class ValidToken(Struct, frozen=True):
@@ -685,7 +713,7 @@ class ValidToken(Struct, frozen=True):
 
 
 class AnnouncedResult(Struct, frozen=True):
-    """A result that has not been paid yet."""
+    """The result of a contract, which has been announced but not paid yet."""
 
     symbol: str
     price: str
@@ -695,17 +723,20 @@ class AnnouncedResult(Struct, frozen=True):
 
 
 class SafeModeStatus(Struct, frozen=True):
-    """Who has entered safe mode, and what takes effect again when it ends. The lists may be shorter than the counts."""
+    """Who put the venue in safe mode, and the tokens and results that take effect again when safe mode ends.
+
+    The lists may be truncated. `token_count` and `result_count` have the full numbers.
+    """
 
     who: str
     why: str
     tokens: list[ValidToken]
-    """The most powerful first."""
+    """The valid tokens, those with the most powerful role first."""
     token_count: int
     joining_opened_by: str | None
-    """None while joining is closed."""
+    """Who opened the venue for new members to join, or None while joining is closed."""
     results: list[AnnouncedResult]
-    """The earliest first."""
+    """The unpaid results, the earliest first."""
     result_count: int
 
 
@@ -726,9 +757,10 @@ ServiceStatus = (
 
 
 class ServiceFailure(Struct, frozen=True):
-    """Why a service is not working. It is about to be restarted or, if the failure `is_final`, counts as failed.
+    """Why a service is not working.
 
-    A service that has crashed too often counts as failed, and is still retried once a minute.
+    Normally the service is about to be restarted. If the failure `is_final`, the service counts as failed. A service
+    that has failed by crashing too often is still retried once a minute.
     """
 
     reason: str
@@ -752,7 +784,7 @@ _Kind = TypeVar("_Kind", bound=ProcessStatus)
 
 
 def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]:
-    """Return a document if it is of this kind, and otherwise those of its services that are."""
+    """Return the documents of one kind in a status: the status itself if it matches, or else its matching services."""
     if isinstance(status, kind):
         return [status]
     services = status.services.values() if isinstance(status, HostStatus) else ()

@@ -61,13 +61,13 @@ async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus
 
 
 def mark_progress(path: Path) -> None:
-    """Show the supervisor that a process is working, even if it is too busy to reply."""
+    """Touch the status socket, to show the supervisor that the process is working even if it is too busy to reply."""
     with suppress(OSError):
         os.utime(path)
 
 
 def read_progress_mark(path: Path) -> int:
-    """Return a number that `mark_progress` changes, or 0 if there is no socket."""
+    """Return the status socket's mtime, which `mark_progress` changes, or 0 if there is no socket."""
     try:
         return path.stat().st_mtime_ns
     except OSError:
@@ -75,12 +75,15 @@ def read_progress_mark(path: Path) -> int:
 
 
 def locate_record_socket(status_path: Path) -> Path:
-    """Return the record socket of a process, which has one only if it runs decoders."""
+    """Return the path of a process's record socket. Only a process that runs decoders has this socket."""
     return status_path.with_suffix(".record")
 
 
 async def fetch_record(status_path: Path, interrupt: RecordInProgress | None = None) -> RecordInProgress | None:
-    """Return the record that a process is applying, or None if it names none. Interrupt it if it is `interrupt`."""
+    """Return the record that a process is applying, or None if there is none or the process does not reply.
+
+    If that record equals `interrupt`, the process is also asked to abandon it.
+    """
     try:
         reply = await read_status(locate_record_socket(status_path), RECORD_TIMEOUT_S, msgspec.json.encode(interrupt))
         return msgspec.json.decode(reply, type=RecordInProgress)

@@ -1,9 +1,13 @@
 """Writes the checkpoints of one decoder replica and loads them at start-up.
 
-A candidate cut is taken at an input boundary. A child process encodes the snapshot, which is published to the state
-partition. The checkpoint record goes to the command partition only when everything it references is durable
-(architecture, rule 6), so it never references data that a failure could lose. Only one checkpoint is in progress at a
-time; a cut that falls due meanwhile is skipped.
+A checkpoint is written in three steps:
+
+1. The replica takes a cut between two input records.
+2. The snapshot is encoded, in a child process if the state is large, and published to the state partition.
+3. Once the snapshot and the cut are durable, the checkpoint record goes to the command partition.
+
+A checkpoint therefore never refers to data that a crash could lose (architecture, rule 6). Only one is in progress at a
+time, and a cut that falls due meanwhile is skipped.
 
 A checkpoint only shortens the next start, so its failure degrades health and never stops the replica.
 """
@@ -54,15 +58,18 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import CheckpointStatus
 
 _MAX_BYTES_NOT_DURABLE = 512 * 1024
-"""Publishing waits when more snapshot bytes than this are not yet durable, because orders share the disk."""
+"""The most snapshot bytes that may be waiting for a sync before publishing pauses. Orders share the same disk."""
 _POLL_INTERVAL_S = 0.02
 _RETRY_S = 0.25
 _MAX_REUSE = 64
-"""The most checkpoints that share a part or its base. Until it is written again, it pins all later history."""
+"""The most consecutive checkpoints that may share a stored part, or the base of one.
+
+While a part is in use, retention can remove nothing that was written after it.
+"""
 _STREAMS_PER_REQUEST = 256
-"""Asking for the ends of all members' streams at once would hold up the sequencer."""
+"""The most streams whose ends one request asks for. A request for all members' streams would stall the sequencer."""
 _OVERDUE_S = 300
-"""A checkpoint that takes longer degrades health, because no other can start meanwhile."""
+"""The seconds after which an unfinished checkpoint degrades health. No other checkpoint can start meanwhile."""
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Reusable], Awaitable[Sequence[EncodedPart]]]
@@ -86,7 +93,7 @@ def digest_sources(root: Path) -> str:
 
 
 SOURCE_DIGEST = digest_sources(Path(exchange.__file__).parent)
-"""The digest of the installed source code, recorded in activations and checkpoints as provenance only.
+"""The digest of the installed source code. Activations and checkpoints record it, for information only.
 
 It is computed on import, because an upgrade may replace the files while the process runs.
 """
@@ -128,7 +135,7 @@ class Checkpointer:
         self._snapshots = clients[STATE].publication(STATE, snapshot_stream(kind, partition, tag), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
         self._partition_ends: dict[str, int] = {}
-        """A durable end of each output partition, which covers the output of `latest`."""
+        """By output partition: a durable end that includes all the output of the checkpoint `latest`."""
         self._started_at: MonotonicSeconds = 0.0
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
@@ -144,11 +151,14 @@ class Checkpointer:
     async def open(self, version: str, since: End, resume: Callable[[ResumePoint], None]) -> None:
         """Resume from the latest usable checkpoint, or from the start of the partition if there is none.
 
-        A checkpoint is rejected if it fails verification or `resume` raises ValueError (another version's format). The
-        replica prefers its own checkpoints, so that a faulty replica's state does not spread. The exception is a
-        version change at `since`: the previous version's final state is taken from whichever replica reached it.
+        A checkpoint is unusable if it fails verification, or if `resume` raises ValueError because the snapshot has
+        another version's format.
 
-        The digests of this `version`'s earlier checkpoints are reloaded, for comparison with the other replica.
+        The replica prefers its own checkpoints, so that the state of a faulty replica does not spread. There is one
+        exception. `since` is the position at which this `version` took over. If only the other replica has a checkpoint
+        at that position, it is used, because it has the previous version's final state.
+
+        The digests of this version's earlier checkpoints are reloaded too, for comparison with the other replica.
         """
         while True:
             await self._checkpoints.wait_open()
@@ -157,9 +167,11 @@ class Checkpointer:
                 await self._resume_from_best(version, since, resume)
                 return
             except ConnectionError as error:
-                # A checkpoint references only durable records, so the next epoch has them too.
+                # A retry is safe. A checkpoint refers only to durable records, which survive a restart of the
+                # sequencer.
                 self._log.warning("checkpoint read failed, retrying", reason=reason_of(error))
-                # On JetStream, the streams stay open and a read fails at once, so nothing else would let the loop run.
+                # Pause before the retry. On JetStream the read fails without waiting, so this loop would otherwise
+                # block the event loop.
                 await asyncio.sleep(_RETRY_S)
 
     async def _resume_from_best(self, version: str, since: End, resume: Callable[[ResumePoint], None]) -> None:
@@ -169,7 +181,8 @@ class Checkpointer:
                 self._record_digest(record.input_end, record.digest)
         found = own + await self._read_recent_of_other_replicas()
         found.sort(key=lambda record: (min(record.input_end, since), self._is_own(record), record.input_end))
-        # One replica's checkpoints share parts, so a single damaged record can make all of them unusable.
+        # Count the attempts per replica, so that the other replica's checkpoints are tried too. One replica's
+        # checkpoints share parts, so a single damaged record can make all of them unusable.
         tried = Counter[str]()
         for record in reversed(found):
             if tried[record.tag] == CHECKPOINTS_KEPT:
@@ -232,7 +245,7 @@ class Checkpointer:
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
         """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed.
 
-        If its child process fails, one more is started, because no later checkpoint will make up for it.
+        If the child process fails, retry once, because there will be no later checkpoint.
         """
         abandoned = self._abandoned
         await self._wait_until_idle()
@@ -249,7 +262,7 @@ class Checkpointer:
             await asyncio.wait((self._task,))
 
     def abandon(self) -> None:
-        """Cancel the checkpoint in progress on a rewind: its cut may include lost records (architecture, epochs)."""
+        """Cancel the checkpoint in progress. On a rewind, its cut may include lost records (architecture, epochs)."""
         self._abandoned += 1
         if self._task is not None:
             self._task.cancel()
@@ -312,7 +325,7 @@ class Checkpointer:
         self._record_digest(cut.end, digest)
 
     async def _store(self, part: EncodedPart, reusable: Reusable) -> tuple[StoredPart, Compressed]:
-        """Publish what the stream lacks of a part. Wait if too many bytes are not yet durable."""
+        """Publish a part or its changes, unless it is already stored. Pause if too many bytes are not yet durable."""
         if part.data is None:
             return reusable.stored[part.name], reusable.data[part.name]
         at, records = self._snapshots.next, split_into_records(part.name, part.data)
@@ -329,7 +342,8 @@ class Checkpointer:
     async def _wait_until_durable(self, cut: Cut) -> None:
         """Wait until the cut's input and outputs are durable, and note the ends of the output partitions."""
         await self._durable_end(self._partition, cut.end, {})
-        # An output that has not grown since `latest` is durable, and a config change may have revoked access to it.
+        # Ask only about the streams that have grown since the last checkpoint. The others are already durable, and a
+        # config change may have revoked this replica's access to them.
         grown: dict[str, list[tuple[str, int]]] = {}
         for (partition, stream), end in cut.emitted.items():
             if end != self.latest.cut.emitted.get((partition, stream)):
@@ -340,9 +354,10 @@ class Checkpointer:
                 self._partition_ends[partition] = await self._durable_end(partition, End(0), some)
 
     async def _durable_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
-        """Wait for a durable partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
+        """Wait until a partition is durable up to `minimum`, and its streams up to `ends`. Return its durable end."""
         while True:
-            # A checkpoint for many members makes dozens of requests, and one timeout must not discard its snapshot.
+            # Retry after a timeout. With many members, a checkpoint makes dozens of these requests, and one failure
+            # must not waste the whole snapshot.
             state = await retry_until_connected(partial(self._clients[partition].state, partition, tuple(ends)))
             reached = state.durable_stream_ends
             if state.durable >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):

@@ -1,7 +1,8 @@
 """Compresses a snapshot part, either whole or as its changes since an earlier snapshot (decision 240). Sans-I/O.
 
-A **base** is a Zstandard frame that holds a part, and is left open. The **changes** continue that frame with a later
-content of the same part. Whatever the two contents share takes only a reference into the base.
+This is delta compression with Zstandard. The **base** is a frame that holds one version of a part, and is left
+unfinished. The **changes** are the continuation of that frame, and hold the whole of a later version. They are small,
+because Zstandard replaces all data that the two versions share by references into the base.
 """
 
 from typing import NamedTuple
@@ -9,13 +10,13 @@ from typing import NamedTuple
 import zstandard
 
 _LEVEL = 1
-"""A fast level: snapshots must be cheap, and their data is repetitive enough to compress well."""
+"""The Zstandard level. It is a fast one: snapshots must be cheap, and they are repetitive enough to compress well."""
 _COMPRESSOR = zstandard.ZstdCompressor(level=_LEVEL)
 _MAX_WINDOW_LOG = 30
 
 
 class Compressed(NamedTuple):
-    """A compressed part. Without `changes`, `base` has its content."""
+    """A compressed part. Its content is in `changes`, or in `base` if `changes` is empty."""
 
     base: bytes
     changes: bytes = b""
@@ -30,20 +31,21 @@ class Compressed(NamedTuple):
 
 
 def compress_whole(content: bytes) -> bytes:
-    """Return a complete frame, which every release can read, and which no changes can follow."""
+    """Compress a part as a finished frame. Every release can read it, but it cannot serve as a base for changes."""
     return _COMPRESSOR.compress(content)
 
 
 def compress_base(content: bytes) -> bytes:
-    """Return a frame that changes can follow."""
+    """Compress a part as an unfinished frame, which `compress_changes` can continue."""
     return _append(_open_frame(len(content)), content)
 
 
 def compress_changes(base: bytes, content: bytes) -> bytes | None:
-    """Return the changes that lead from `base` to `content`, or None if that frame cannot be continued.
+    """Compress `content` as a continuation of the frame `base`. Return None if that frame cannot be continued.
 
-    The compressor must be in the state in which it wrote the base, so it compresses the base again. The result differs
-    for a complete frame, and may differ after an upgrade of the library.
+    The compressor must be in the same state as just after it wrote the base. So this compresses the base's content
+    again, and checks that the result equals `base`. The check fails if `base` is a finished frame, and may fail after
+    an upgrade of the Zstandard library.
     """
     earlier = Compressed(base).decompress()
     frame = _open_frame(len(earlier))

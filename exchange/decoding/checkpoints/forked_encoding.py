@@ -2,8 +2,9 @@
 
 The child sees the parent's memory as of the fork, so encoding a large state does not stall the decoder.
 
-The parent may have other threads. The child has none of them, and any lock that one held stays locked in the child. So
-a part may only compute on its decoder's state. It must not log, import, do I/O, take a lock or use wasmtime.
+The parent's other threads do not exist in the child. A lock that one of them held at the fork stays locked for ever. So
+a part's `encode` may only compute from the decoder's state. It must not log, import, do I/O, take a lock or use
+wasmtime.
 """
 
 import asyncio
@@ -27,13 +28,19 @@ from exchange.telemetry.log import logger
 log = logger()
 
 _IDLE_S = 2.0
-"""A child waits for nothing but its pipe. The limit leaves time for a final checkpoint within `stop_grace_ms`."""
+"""The seconds after which an idle child counts as stuck. A healthy child waits for nothing but its pipe.
+
+The value is low enough for a final checkpoint to be retried within `stop_grace_ms`.
+"""
 _overdue_s = 60.0
-"""How long a busy child may take. It doubles whenever one exceeds it, so that a slow child finishes in the end."""
+"""The timeout for a busy child, in seconds. It doubles each time it expires, so that a slow child can finish."""
 _READ_BYTES = 256 * 1024
 _REAP_INTERVAL_S = 0.02
 _NICENESS = 3
-"""Gives the child half the CPU share of a trading process. With much less it would starve on a saturated machine."""
+"""The child's nice value, which gives it half the CPU share of a trading process.
+
+With a much lower share, the child would starve on a saturated machine.
+"""
 
 
 class ChildFailedError(Exception):
@@ -57,7 +64,8 @@ def _fork(parts: Iterable[Part], reusable: Reusable) -> tuple[int, int]:
     """Start the child. Return its process ID and the read end of its pipe."""
     parent, was_collecting = os.getpid(), gc.isenabled()
     read_fd, write_fd = os.pipe()
-    # From its first instruction, the child must run neither the parent's signal handlers nor finalizers of its garbage.
+    # Disable garbage collection and block signals before the fork. The child must never run the parent's signal
+    # handlers, or the finalizers of the parent's garbage.
     gc.disable()
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
@@ -83,7 +91,7 @@ def _encode_and_exit(parts: Iterable[Part], reusable: Reusable, write_fd: int, p
     code = 1
     try:
         die_with_parent(parent)  # if the parent has died already, the first write fails
-        # Otherwise a connection that the parent closes would stay open, and its ports and locks would outlive it.
+        # The inherited descriptors would keep the parent's connections, ports and locks open after it has closed them.
         close_descriptors(keep=write_fd)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_DFL)

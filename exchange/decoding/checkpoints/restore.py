@@ -34,7 +34,7 @@ from exchange.telemetry.log import Logger, logger
 
 _State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024
-"""The most records that are read before a table of contents says which of them are needed."""
+"""The most records that are read ahead on the way to the next table of contents, instead of seeking to it."""
 
 
 class Restorable(Protocol):
@@ -89,7 +89,10 @@ def list_nearest(log: History, kind: str, partition: str, end: End) -> Iterator[
 def restore_first_usable(
     log: History, make: Callable[[], DecoderT], checkpoints: Iterable[LoggedCheckpoint]
 ) -> tuple[DecoderT, Cut, LoggedCheckpoint | None]:
-    """Do what `restore_nearest` does with these checkpoints. Also return the one that was used, if any."""
+    """Restore a decoder from the first usable of `checkpoints`. Return the decoder, its cut and that checkpoint.
+
+    If none is usable, the decoder is in its initial state, and the checkpoint is None.
+    """
     for checkpoint in checkpoints:
         decoder = make()
         try:
@@ -102,7 +105,7 @@ def restore_first_usable(
 
 
 def checkpoints_added(log: History, earlier: History, kind: str, partition: str) -> Iterator[LoggedCheckpoint]:
-    """Yield the checkpoints that an `earlier` copy of the log lacks, replica by replica."""
+    """Yield the checkpoints that are in `log` but not in an `earlier` copy of it, replica by replica."""
     known = dict(_replicas(earlier, kind, partition))
     for name, _ in _replicas(log, kind, partition):
         yield from map(_decode, log.stream_records(COMMAND, name, StreamPosition(known.get(name, 0))))
@@ -116,10 +119,12 @@ def checkpoints_from(log: History, kind: str, partition: str, end: End) -> Itera
 def sort_checkpoints(
     log: History, trusted: History | None, kind: str, partition: str, end: End
 ) -> Iterator[LoggedCheckpoint]:
-    """Like `checkpoints_from`, but rely on the order of a replica's checkpoints only in a `trusted` copy of the log.
+    """Like `checkpoints_from`, but do not assume that each replica's checkpoints are in the order of their cuts.
 
-    A replica that resumes before a damaged snapshot repeats earlier cuts. A forger could do the same, to hide a
-    checkpoint from a binary search. So each stream is split into ascending runs, which are merged.
+    They can be out of order. A replica that finds its snapshot damaged resumes from an older one, and repeats earlier
+    cuts. A forger could also reorder them, to hide a checkpoint from a binary search. So the order is relied on only
+    for the checkpoints in a `trusted` copy of the log. The rest of each stream is split into ascending sequences, which
+    are merged.
     """
     known = {} if trusted is None else dict(_replicas(trusted, kind, partition))
     runs = []
@@ -182,7 +187,8 @@ def _end(checkpoint: LoggedCheckpoint) -> End:
 class LoggedSnapshots:
     """Reads one replica's snapshots from a `History`.
 
-    Consecutive snapshots take one pass over the stream, because finding a position in a cluster's log is slow.
+    Consecutive snapshots are read in one pass over the stream, because seeking to a position in a cluster's log is
+    slow.
     """
 
     def __init__(self, log: History, stream: str) -> None:
@@ -193,17 +199,17 @@ class LoggedSnapshots:
         self._last_end: int | None = None
         self._parts: Container[StoredPart] = ()
         self._payloads: dict[int, bytes] = {}
-        """By stream position. Between two reads, these are the records that the next snapshot may share."""
+        """A cache of payloads by stream position. It keeps the last snapshot's records, which the next may share."""
 
     def read_changed(self, checkpoint: Checkpoint) -> Mapping[str, Compressed]:
-        """Return the verified parts that the previous call's snapshot did not have, and any part OUTPUTS.
+        """Return the verified parts that have changed since the previous call. The part OUTPUTS is always included.
 
         Raises UnusableSnapshotError or LogError.
         """
         at, last_end = checkpoint.contents_position, self._last_end
         self._last_end = at + checkpoint.contents_pieces
         if last_end is not None and at - last_end <= _MAX_READ_AHEAD:
-            with suppress(LogError):  # it recurs below if the snapshot needs the record
+            with suppress(LogError):  # only a read-ahead; a record that is needed is read again below
                 self._read(last_end, at - last_end)
         stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces))
         changed = {
@@ -217,7 +223,7 @@ class LoggedSnapshots:
         return changed
 
     def read_one(self, checkpoint: Checkpoint, name: str) -> bytes:
-        """Return the content of one part that a snapshot has. Raises UnusableSnapshotError or LogError."""
+        """Return the content of the part `name`, which must exist. Raises UnusableSnapshotError or LogError."""
         stored = read_contents(checkpoint, self._read(checkpoint.contents_position, checkpoint.contents_pieces))
         (part,) = (it for it in stored if it.name == name)
         base, changes = self._read(part.at, part.pieces), self._read(part.changes_at, part.changes_pieces)
@@ -243,10 +249,10 @@ async def restore_latest_parts(
     names: Container[str],
     restore: Callable[[Mapping[str, bytes]], _State],
 ) -> tuple[_State | None, Cut]:
-    """Pass some parts of a decoder's latest usable checkpoint to `restore`. Return its result and the cut.
+    """Pass the parts `names` of a decoder's latest usable checkpoint to `restore`. Return its result and the cut.
 
-    If `restore` raises ValueError, the previous checkpoint of either replica is tried. Without a usable one, the result
-    is None and the initial cut. Raises ConnectionError if a sequencer is unreachable.
+    If `restore` raises ValueError, the previous checkpoint of either replica is tried. If no checkpoint is usable,
+    return None and the cut at position 0. Raises ConnectionError if a sequencer is unreachable.
     """
     log = logger()
     checkpoints: list[Checkpoint] = []
@@ -285,7 +291,7 @@ async def read_recent_checkpoints(
 
 
 class SnapshotReader:
-    """A buffered reader. Parts published together are adjacent, so one read often covers several."""
+    """Reads a snapshot through a stream client. It buffers, because one read often returns several adjacent parts."""
 
     def __init__(self, client: StreamClient, stream: str) -> None:
         self._client = client

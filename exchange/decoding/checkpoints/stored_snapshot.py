@@ -3,8 +3,10 @@
 The table of contents lists each part and its position, so an unchanged part is written once and shared by many
 snapshots. Everything read back is verified against its digest before a decoder sees it.
 
-A part may be stored as its changes, and the part OUTPUTS has the ends of the output streams that the checkpoint record
-does not list (decision 240). The snapshots of releases before 1.3 have neither.
+Two features keep a checkpoint small (decision 240). Snapshots from releases before 1.3 use neither.
+
+- A part may be stored as its changes since an earlier version, its base (see `compression.py`).
+- The checkpoint record lists the ends of only a few output streams. The rest are in the part OUTPUTS.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -30,16 +32,20 @@ from exchange.runtime.reasons import reason_of
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""
 OUTPUTS = "_outputs"
-"""The name of a part that belongs to the cut, and not to the decoder's state."""
+"""The name of the part with the output ends that the checkpoint record omits. It is not part of the decoder's state."""
 _CONTENTS = "contents"
 _MIN_SHARED_BYTES = 2_048
-"""A smaller part is always written whole, unless it is immutable. Sharing it would pin history to save little."""
+"""The size below which a mutable part is written whole in every snapshot.
+
+Sharing so small a part would save little, and would keep retention from removing the log after its old copy.
+"""
 
 
 class EncodedPart(NamedTuple):
-    """A part ready to publish: its compressed data and the SHA-256 of the uncompressed bytes.
+    """A part that is ready to publish: its compressed `data`, and the SHA-256 of its uncompressed bytes.
 
-    `data` is None for a part that is already in the stream. With `is_changes`, only its base is.
+    `data` is None if the snapshot stream already has the part. If `is_changes` is set, `data` has only the changes
+    since a base that the stream already has.
     """
 
     name: str
@@ -49,9 +55,10 @@ class EncodedPart(NamedTuple):
 
 
 class StoredPart(NamedTuple):
-    """The location of a part's base in the replica's snapshot stream, and that of any changes.
+    """Where a part is stored in the replica's snapshot stream.
 
-    `changes_bytes` is the size of all the changes that have been written for this base.
+    Its base is `pieces` records from position `at`. Its changes, if any, are `changes_pieces` records from
+    `changes_at`. `changes_bytes` is the total size of the changes that all snapshots have written for this base.
     """
 
     name: str
@@ -68,7 +75,7 @@ class _Contents(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     parts: list[StoredPart]
     is_compact: bool = True
-    """Unused. Stored snapshots have this key, so it must be known."""
+    """Unused. It must stay, because stored snapshots have this key, and unknown fields are rejected."""
 
 
 class Reusable(NamedTuple):
@@ -87,7 +94,7 @@ class UnusableSnapshotError(ValueError):
 
 
 def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
-    """Encode a part for publishing, without what the stream already has."""
+    """Encode a part for publishing. If an earlier copy is `reusable`, encode only the changes, or nothing at all."""
     earlier = reusable.stored.get(part.name)
     if part.immutable and earlier is not None:
         return EncodedPart(part.name, earlier.digest, None)
@@ -98,7 +105,8 @@ def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
         if earlier.digest == digest:
             return EncodedPart(part.name, digest, None)
         changes = compress_changes(base, raw) if allows_changes else None
-        # Changes grow as their base ages. Once they have cost as much as a new base, it is time to write one.
+        # The older the base, the larger the changes. Write a new base once the changes add up to the size of the old
+        # one.
         if changes is not None and earlier.changes_bytes + len(changes) < len(base):
             return EncodedPart(part.name, digest, changes, is_changes=True)
     return EncodedPart(part.name, digest, compress_base(raw) if allows_changes else compress_whole(raw))
