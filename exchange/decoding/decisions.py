@@ -50,7 +50,7 @@ class Decisions(NamedTuple):
         return next((entry.version for entry in reversed(self.version_ranges) if entry.first <= position), None)
 
     def could_reach(self, version: str, end: int) -> bool:
-        """Return whether `version` could have applied the input up to `end`, because it was not replaced before that."""
+        """Return whether `version` could have applied the input up to `end` before another version replaced it."""
         ranges = self.version_ranges
         if not ranges or ranges[-1].version == version:
             return True

@@ -3,8 +3,7 @@
 The socket is `<data>/run/<process>.<partition>.sock`, mode 0600. A client sends a symbol in one write, and reads a
 PresentBook as JSON until EOF. The reply is empty if the replica cannot answer now.
 
-The market data feed cannot replace this socket. A venue need not run it, and it must not reveal hidden quantity or stop
-orders.
+Market data is no substitute: it is optional, and must not reveal hidden quantity or stop orders.
 """
 
 import asyncio

@@ -373,7 +373,7 @@ def _copy_index(segment: Segment, destination: Path, copy: _Copy) -> None:
 
 
 def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
-    """Copy a segment up to the log offset `end`. Those bytes no longer change, unlike the zeros after them."""
+    """Copy a segment up to the log offset `end`. The bytes before it are final, while later ones may be written."""
     source, offset, size = SegmentBytes(DISK, segment.path), 0, SEGMENT_HEADER_SIZE + end - segment.base
     with create_file(destination / segment.path.name) as file:
         while offset < size:

@@ -235,7 +235,7 @@ class PendingCommands:
             return self._run_dir.stat().st_uid
         except (FileNotFoundError, NotADirectoryError):
             if os.geteuid() == 0:
-                with suppress(OSError):  # as on a new disk, before its first start
+                with suppress(OSError):  # a new disk has no run directory yet, so use the data directory's owner
                     return self.path.parent.stat().st_uid
             return os.geteuid()
         except OSError as error:

@@ -87,7 +87,7 @@ class PendingPublisher:
             self._sequencer.before_publish = self._check
 
     def close(self) -> None:
-        """Stop. Whatever has not been removed yet stays pending for the next start."""
+        """Stop publishing. Commands that have not been removed from the file yet stay pending for the next start."""
         self._sequencer.before_publish = None
         for task in self._removals:
             task.cancel()

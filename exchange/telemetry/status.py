@@ -793,7 +793,7 @@ def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]
 
 def find_part(status: ProcessStatus | None, kind: type[_Kind]) -> _Kind | None:
     """Return the first of `select_parts`, or None."""
-    # The monitor calls this hundreds of times a second, so it builds no list.
+    # This does not call `select_parts`, to avoid building a list. The monitor calls it hundreds of times a second.
     if isinstance(status, kind):
         return status
     if isinstance(status, HostStatus):
