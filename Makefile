@@ -86,19 +86,29 @@ $(VENV)/.collected: $(INSTALLED_TEST)
 	@$(SHORT) --collect-only tests/ordinal >/dev/null & $(SHORT) --collect-only --ignore tests/ordinal >/dev/null; wait
 	@touch $@
 
-# These run alone: three nodes, or a class of 130 members, need both cores to keep the product's timeouts.
-ALONE := tests/cluster tests/processes/test_class_of_consoles.py
-test-long: $(INSTALLED_LONG) system-packages chromium network-tools $(JSPUREFIX) bytecode
-	@$(MAKE) --no-print-directory --jobs 2 long-tests long-simulations
-	$(BIN)/pytest -m "long and not soak" $(ALONE)
+# Each run lists its slowest tests, so that a log shows where the time goes.
+LONG := $(BIN)/pytest -m "long and not soak" --durations 40
+# These run one at a time. Node faults, or a class of 130 members, need both cores to keep the product's timeouts.
+ALONE := tests/cluster/test_node_faults.py tests/processes/test_class_of_consoles.py
+# These only compute. They have no deadline on the real clock, so they can use the CPU time that the others leave.
+COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outputs.py \
+	tests/ordinal/web/public_api/test_ranges.py \
+	$(addprefix tests/exchange/,matching market_data ledger/risk ledger/transactor hosting/test_decoders.py \
+		streams/test_merge.py streams/jetstream/test_agreement.py) \
+	$(addprefix tests/gateway/,fix drop_copy/test_encoder.py drop_copy/test_feed_state.py \
+		market_data/test_subscriber.py messages/test_execution_report.py order_entry/test_order_laws.py)
+test-long: $(INSTALLED_LONG) long-tools bytecode
+	@$(MAKE) --no-print-directory --jobs 2 long-tests long-computations
 
-.PHONY: long-tests long-simulations
+.PHONY: long-tools long-tests long-computations
+long-tools: system-packages chromium network-tools $(JSPUREFIX)
+
 long-tests:
-	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
+	$(LONG) $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
+	$(LONG) $(ALONE)
 
-# Simulated time has no deadlines, so these use the CPU time that the other tests leave.
-long-simulations:
-	nice -n 19 $(BIN)/pytest -m "long and not soak" --time-limit 4800 tests/simulation
+long-computations:
+	nice -n 19 $(LONG) --time-limit 4800 $(COMPUTING)
 
 # `make test` with a stranger's settings, and some long tests, on the newest supported Python.
 # The interpreter comes from PATH or conda-forge.

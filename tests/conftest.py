@@ -15,6 +15,7 @@ import uvloop
 from hypothesis import HealthCheck, settings
 
 from exchange.telemetry.log import structlog
+from tests.kit.command_server import redirect_failed_starts
 from tests.kit.environment import isolate_environment
 from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands
@@ -110,6 +111,12 @@ def fork_commands() -> Iterator[None]:
     """Spare `ordinal` commands and the processes of venues their imports."""
     with forked_commands():
         yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def keep_failed_starts_apart(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Keep the commands that run in the test process from leaving files in /var/tmp."""
+    redirect_failed_starts(tmp_path_factory.mktemp("failed-starts"))
 
 
 @pytest.fixture(scope="module")

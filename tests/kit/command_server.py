@@ -121,12 +121,31 @@ class CommandServer:
             if self._requests is None:
                 ours, theirs = socket.socketpair()
                 with theirs:
-                    command = [sys.executable, "-P", __file__, str(theirs.fileno())]
+                    failed_starts = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-"))
+                    command = [sys.executable, "-P", __file__, str(theirs.fileno()), failed_starts]
                     streams = dict.fromkeys(("stdin", "stdout"), subprocess.DEVNULL)
                     server = subprocess.Popen(command, pass_fds=[theirs.fileno()], env=self._environment, **streams)
                     self._stack.enter_context(server)
                 self._requests = self._stack.enter_context(ours)
             return self._requests
+
+
+def redirect_failed_starts(directory: Path) -> None:
+    """Make this process keep the errors of failed starts in `directory`, if they would go to /var/tmp.
+
+    Only a later start with the same data directory removes such a file, so each run of the tests would leave dozens.
+    """
+    try:
+        failed_start = importlib.import_module("ordinal.monitor.failed_start")
+    except ModuleNotFoundError:  # releases 1.x keep no such errors
+        return
+    locate_spare = failed_start._locate_spare
+
+    def locate_redirected(data_dir: Path, user: int) -> Path:
+        path = locate_spare(data_dir, user)
+        return directory / path.name if path.parent == Path("/var/tmp") else path
+
+    failed_start._locate_spare = locate_redirected
 
 
 def _describe_surroundings() -> tuple[dict[str, str], str]:
@@ -167,7 +186,7 @@ def _prepare_command(connection_descriptor: int, *standard_streams: int) -> bool
     return is_venue
 
 
-def _serve(requests: socket.socket) -> None:
+def _serve(requests: socket.socket, failed_starts: Path) -> None:
     """Import the program, which may be an earlier release, and run each request in a fork."""
     exit_code: object = "unknown"
 
@@ -186,6 +205,7 @@ def _serve(requests: socket.socket) -> None:
     forked_venue.import_services()
     for module in _PRELOADED:
         forked_venue.import_from_any_release(module)
+    redirect_failed_starts(failed_starts)
     with suppress(AttributeError):  # release 1.0 builds the parser for each command
         sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
     console_script = importlib.import_module("ordinal.cli.console_script")
@@ -202,4 +222,4 @@ def _serve(requests: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    _serve(socket.socket(fileno=int(sys.argv[1])))
+    _serve(socket.socket(fileno=int(sys.argv[1])), Path(sys.argv[2]))

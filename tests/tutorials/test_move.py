@@ -57,7 +57,8 @@ def test_a_venue_from_init_moves_to_three_nodes(tmp_path: Path) -> None:
         assert "its old log is retired" in terminal.run(MOVE)
         for node in ("n1", "n2", "n3"):
             start(stack, terminal, node, NODE)
-        wait_until(lambda: terminal.run("ordinal status cluster.toml >/dev/null 2>&1 && echo ok || true"))
+        # Each attempt takes CPU time from the starting nodes.
+        wait_until(lambda: terminal.run("ordinal status cluster.toml >/dev/null 2>&1 && echo ok || true"), interval_s=2)
         assert "audit: no difference" in terminal.run(CHECK)
         terminal.run(deposit.format("cluster.toml"))
         assert "10000005.00" in terminal.run("ordinal ledger cluster.toml balance ACME").replace(",", "")

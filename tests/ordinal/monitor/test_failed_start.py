@@ -131,6 +131,7 @@ def test_full_disk_is_explained(tmp_path: Path, spare: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("real_starts")  # forks would not use /var/tmp
 def test_unmounted_second_disk_and_used_port_are_explained_until_the_venue_opens(scratch: Path) -> None:
     folder = scratch / "venue"
     config = create_venue(folder, disks=2)

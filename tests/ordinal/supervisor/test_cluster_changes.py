@@ -21,7 +21,7 @@ from ordinal.supervisor.data_directory import make_run_dir, write_deployment
 from tests.kit.configs import PASSWORD_HASH
 from tests.kit.nats_cluster import running_server, write_certificates
 from tests.kit.ports import free_port_base
-from tests.kit.program import ordinal
+from tests.kit.program import forked_commands, ordinal
 from tests.kit.releases import RELEASE_1_5_0, extract_release
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
@@ -171,9 +171,10 @@ class Site:
 
 
 @pytest.fixture(scope="module")
-def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     extract_release(RELEASE_1_5_0, directory := tmp_path_factory.mktemp("release"))
-    return directory
+    with forked_commands(directory):
+        yield directory
 
 
 def create_site(directory: Path, sources: Path | None, servers: Sequence[str], replicas: int) -> Site:
