@@ -103,8 +103,9 @@ test-long: $(INSTALLED_LONG) long-tools bytecode
 .PHONY: long-tools long-tests long-computations
 long-tools: system-packages chromium network-tools $(JSPUREFIX)
 
+# Most of these wait for processes, timers or disks, so three workers would leave the cores partly idle.
 long-tests:
-	$(LONG) $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
+	$(LONG) $(PARALLEL) 4 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
 	$(LONG) $(ALONE)
 
 long-computations:

@@ -19,6 +19,8 @@ from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack
 from tests.kit.configs import replace_once
 from tests.kit.moves import Place, choose_place, move, try_move
 
+pytestmark = pytest.mark.long
+
 NOT_MOVED = "The venue has not moved, and "
 
 
