@@ -206,6 +206,9 @@ def _serve(requests: socket.socket, failed_starts: Path) -> None:
     for module in _PRELOADED:
         forked_venue.import_from_any_release(module)
     redirect_failed_starts(failed_starts)
+    with suppress(ModuleNotFoundError):  # releases 1.x cannot move
+        # At the lowest priority, `move --prepare` would miss its deadline whenever other tests keep both cores busy.
+        importlib.import_module("ordinal.backup.move")._NICENESS = 0
     with suppress(AttributeError):  # release 1.0 builds the parser for each command
         sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
     console_script = importlib.import_module("ordinal.cli.console_script")
