@@ -36,6 +36,8 @@ from tests.processes.old_venues import CONTRACT, fill, rest, write_config
 pytestmark = pytest.mark.long
 
 ID = ("[venue]\n", '[venue]\nid = "0123456789abcdef0123456789abcdef"\n')
+DEFAULT_CLOCK = "\n[limits]\ntick_interval_ms = 1000\n"
+"""On three nodes, the faster clock of `write_demo` would take much of the CPU time."""
 DEPOSIT = {"reference": "wire-1", "operation": {"type": "deposit", "account": "ACME", "amount": "7", "asset": "USD"}}
 
 
@@ -139,7 +141,7 @@ async def check_cancel_on_disconnect(venue: RunningVenue, cl_ord_id: str) -> Non
 
 
 async def test_a_venue_moves_to_a_cluster_and_back_with_everything(tmp_path: Path, postgres: PostgresServer) -> None:  # noqa: F811
-    first = create_venue(tmp_path, add_second_disk(tmp_path), append=CONTRACT)
+    first = create_venue(tmp_path, add_second_disk(tmp_path), append=CONTRACT + DEFAULT_CLOCK)
     cluster, last, backups = first.as_cluster("cluster", nodes=3), first.as_host("last"), str(tmp_path / "backups")
     with ExitStack() as stack:
         with cluster.running_servers():
