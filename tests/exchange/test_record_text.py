@@ -13,10 +13,8 @@ from exchange.records.positions import Position, Record, StreamPosition
 from exchange.records.registry import AnyRecord
 from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import (
-    OrderAttributes,
     OrderOptions,
     OrderType,
-    PossDupRequest,
     SelfTradeMode,
     Side,
     TimeInForce,
@@ -28,7 +26,7 @@ from exchange.runtime.times import LogTimeNs
 from ordinal.api.admin_messages import PastCommand, PastCommands
 from ordinal.cli.admin_target import print_response
 from ordinal.history.trace import TraceEntry
-from tests.kit.records import amend, new_order
+from tests.kit.records import amend, new_order, order_attributes, poss_dup_request
 
 TIME = LogTimeNs(1_700_000_000_123_456_789)
 
@@ -37,14 +35,34 @@ def record(stream: str, payload: bytes) -> Record:
     return Record(Position(12), stream, StreamPosition(3), LogTimeNs(TIME - 1), TIME, payload)
 
 
-NEW_ORDER = new_order(1, 2, "C1", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.DAY, 100, 10_050)
+NEW_ORDER = new_order("C1", Side.BUY, quantity=100, price=10_050, msg_seq_num=2)
 ORDER = record("orders/ACME/ACME-1", encode(NEW_ORDER))
 ORDER_TEXT = (
     "sequence_index=1 msg_seq_num=2 route= cl_ord_id=C1 attributes={account=- symbol=ALFA side=BUY order_type=LIMIT "
     "time_in_force=DAY quantity=100 price=10050 options=-} units=1,2,1,0"
 )
-HALF = TradeHalf("ACME", "ACME-1", b"", 5, "C1", NEW_ORDER.attributes, 100, 0, 1_005_000)
-TRADE = Trade(7, 1, TIME, 1, (1, 2, 1, 0), 10_050, 100, HALF, HALF)
+HALF = TradeHalf(
+    "ACME",
+    session="ACME-1",
+    route=b"",
+    order_position=5,
+    cl_ord_id="C1",
+    attributes=NEW_ORDER.attributes,
+    cum_qty=100,
+    leaves_qty=0,
+    notional=1_005_000,
+)
+TRADE = Trade(
+    cause=7,
+    ordinal=1,
+    transact_time=TIME,
+    number=1,
+    units=(1, 2, 1, 0),
+    price=10_050,
+    quantity=100,
+    maker=HALF,
+    taker=HALF,
+)
 
 
 def test_order_options_are_shown_only_if_set() -> None:
@@ -58,7 +76,9 @@ def test_payment_time_is_a_date_except_in_json(capsys: pytest.CaptureFixture[str
     payload = encode(ResultAnnounced("RAIN", "1", TIME))
     assert " settles_at=2023-11-14T22:13:20.123456Z " in payload_text(payload)
     kind, details = describe_payload(payload)
-    commands = PastCommands([PastCommand("now", "command", 7, kind, "ops", "", details)], False)
+    commands = PastCommands(
+        [PastCommand(time="now", partition="command", position=7, kind=kind, who="ops", why="", details=details)], False
+    )
     print_response(commands, as_json=False)
     print_response(commands, as_json=True)
     text, as_json = capsys.readouterr().out.splitlines()
@@ -68,7 +88,9 @@ def test_payment_time_is_a_date_except_in_json(capsys: pytest.CaptureFixture[str
 
 def test_trace_shows_order_options_in_the_units_of_the_instrument() -> None:
     order = amend(NEW_ORDER, options=OrderOptions(stop_price=10_000, max_floor=5, post_only=True))
-    texts = TraceEntry("sym-1", ORDER, "new_order", None, None, order).describe((1, 2, 1, 1))
+    texts = TraceEntry("sym-1", record=ORDER, kind="new_order", exec_id=None, request=None, subject=order).describe(
+        (1, 2, 1, 1)
+    )
     assert [*texts.items()][-3:] == [("stop_price", "100.00"), ("max_floor", "0.5"), ("post_only", "True")]
 
 
@@ -128,7 +150,7 @@ def test_reply_routing_fields_are_shown_as_fix_text() -> None:
 
 
 def test_poss_dup_request_shows_the_nested_request() -> None:
-    again = PossDupRequest(3, 4, 5, True, NEW_ORDER)
+    again = poss_dup_request(NEW_ORDER, orig_sending_time=3, sending_time=4, stale_after=5, poss_resend=True)
     assert payload_text(encode(again)) == (
         "poss_dup_request orig_sending_time=3 sending_time=4 stale_after=5 poss_resend=True "
         f"request={{kind=new_order {ORDER_TEXT}}}"
@@ -145,9 +167,23 @@ def test_unknown_payload_is_shown_in_hex() -> None:
 
 def test_enums_are_shown_by_name_and_unknown_values_as_numbers() -> None:
     rejected = OrderRejected(
-        41, 0, 1_767_603_600_123_456_789, "ACME", "CL1", b"", 7, 2, "A1", None, "ABC", 7, None, None,
-        RejectReason.PRICE_OFF_TICK, "9.901",
-    )  # fmt: skip
+        cause=41,
+        ordinal=0,
+        transact_time=1_767_603_600_123_456_789,
+        participant="ACME",
+        session="CL1",
+        route=b"",
+        sequence_index=7,
+        msg_seq_num=2,
+        cl_ord_id="A1",
+        account=None,
+        symbol="ABC",
+        side=7,
+        attributes=None,
+        units=None,
+        reject_reason=RejectReason.PRICE_OFF_TICK,
+        detail="9.901",
+    )
     assert payload_text(encode(rejected)) == (
         "order_rejected cause=41 ordinal=0 transact_time=1767603600123456789 participant=ACME session=CL1 route= "
         "sequence_index=7 msg_seq_num=2 cl_ord_id=A1 account=- symbol=ABC side=7 attributes=- units=- "
@@ -155,8 +191,26 @@ def test_enums_are_shown_by_name_and_unknown_values_as_numbers() -> None:
     )
 
 
-MARKET = OrderAttributes(None, "ALFA", Side.SELL, OrderType.MARKET, TimeInForce.FILL_OR_KILL, 9, None)
-STATUS = OrderStatus(7, 0, TIME, "ACME", "ACME-1", b"", 5, "C1", MARKET, (1, 2, 1, 0), 4, 5, 40, 1, 2, None, 1)
+MARKET = order_attributes(Side.SELL, quantity=9, order_type=OrderType.MARKET, time_in_force=TimeInForce.FILL_OR_KILL)
+STATUS = OrderStatus(
+    cause=7,
+    ordinal=0,
+    transact_time=TIME,
+    participant="ACME",
+    session="ACME-1",
+    route=b"",
+    order_position=5,
+    cl_ord_id="C1",
+    attributes=MARKET,
+    units=(1, 2, 1, 0),
+    cum_qty=4,
+    leaves_qty=5,
+    notional=40,
+    sequence_index=1,
+    msg_seq_num=2,
+    request_id=None,
+    ord_status=1,
+)
 
 
 def test_terminal_control_characters_are_escaped() -> None:

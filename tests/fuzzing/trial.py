@@ -16,6 +16,7 @@ from traceback import format_exc
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Final
 
+from exchange.records.trading.order_entry import Side
 from exchange.reference.drop_copy_scope import Scope
 from exchange.runtime.times import Instant
 from gateway.drop_copy.application import RECEIVED_TYPES
@@ -257,7 +258,7 @@ class Trial:
         assert isinstance(order, ApplicationMessage)
         converted = self._entry.convert("sym-1", order)
         assert not isinstance(converted, SessionReject)
-        assert converted[1] == new_order(1, number, "A1", None, "ABC", 1, 2, 0, 10, 990)
+        assert converted[1] == new_order("A1", Side.BUY, quantity=10, price=990, symbol="ABC", msg_seq_num=number)
         assert self._other.take() == [text(answer)]
         held = held_bytes(self._session)
         assert held < MAX_SESSION_BYTES, f"the session holds {held} bytes"

@@ -5,9 +5,9 @@ import sys
 
 from exchange.matching.cl_ord_ids import PAGE
 from exchange.records.codec import encode
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.order_entry import Side, TimeInForce
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
-from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.records import instrument_set, new_order, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program
 from tests.laws.contract_programs import (
     close_out_program,
@@ -47,7 +47,16 @@ def generate_inputs() -> Inputs:
     for number in range(PAGE + 2):
         page.put(
             "orders/ACME/ACME-1",
-            encode(NewOrder(1, number + 1, b"", f"C{number}", OrderAttributes(None, "ALFA", 1, 2, 3, 1, 100), UNITS)),
+            encode(
+                new_order(
+                    f"C{number}",
+                    Side.BUY,
+                    quantity=1,
+                    price=100,
+                    time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL,
+                    msg_seq_num=number + 1,
+                )
+            ),
         )
     now = page.records[0].event_time  # a constant time compresses better
     orders = [

@@ -31,10 +31,13 @@ go through `operations`. An in-process venue has its own methods for both, chief
 
 `own_data` has a small venue with an ID, whose files a test can replace.
 
-`records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
-`drive` shows what a power failure would leave, `fake_clock` shifts a venue's clock, `program` runs commands and venues
-with `command_server` and `forked_venue`, `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
-import `running_venue`, `load` and `postgres`, so these must not import pytest.
+`records` builds requests, operator commands, reference data and other records from keywords. It also has samples, as
+does `reports`.
+
+`dictionaries` validates FIX messages, `disks` injects storage faults, `drive` shows what a power failure would leave,
+`fake_clock` shifts a venue's clock, `program` runs commands and venues with `command_server` and `forked_venue`,
+`servers` keeps those out of `make test`, and `waiting` polls. Benchmarks import `running_venue`, `load` and `postgres`,
+so these must not import pytest.
 
 `environment` hides the settings of the user's shell, and `time_limit` fails a test that hangs.
 

@@ -30,7 +30,21 @@ START_TIME = 1_767_603_600 * SECOND
 OPERATIONS = "operations/ledger"
 TRADES = "trades/sym-1"
 
-TRADE = TradeExecuted(7, 1, START_TIME, "ALFA", "ALFA", "USD", 1050, 2, 3, 0, "ACME", "BOLT", True)
+TRADE = TradeExecuted(
+    cause=7,
+    number=1,
+    transact_time=START_TIME,
+    symbol="ALFA",
+    base="ALFA",
+    quote="USD",
+    price=1050,
+    price_decimals=2,
+    quantity=3,
+    quantity_decimals=0,
+    buyer="ACME",
+    seller="BOLT",
+    buyer_is_maker=True,
+)
 """ACME buys 3 ALFA from BOLT at 10.50 USD."""
 
 
@@ -130,7 +144,7 @@ def alerts(transaction: Transaction) -> list[tuple[str, str, str]]:
     return [(alert.reason.name, alert.account, alert.asset) for alert in transaction.details.alerts]
 
 
-def amend_trade(
+def book_amendment(
     partition: ClearingPartition, schema: type[TradeBusted | TradeCorrected], **changes: object
 ) -> Transaction:
     partition.restart()

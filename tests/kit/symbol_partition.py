@@ -10,16 +10,11 @@ from exchange.matching.order_book import Order
 from exchange.records.amounts import pack_amount, to_exact
 from exchange.records.codec import encode
 from exchange.records.positions import Outputs, Record
-from exchange.records.trading.credit import GrantBudget, RevokeBudget
 from exchange.records.trading.entities import Units
 from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import (
-    CancelOrder,
     MassCancel,
-    NewOrder,
-    OrderAttributes,
-    ReplaceOrder,
-    StatusRequest,
+    MassScope,
     order_stream,
 )
 from exchange.records.trading.reference_data import LimitSet
@@ -27,7 +22,18 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import LATEST_RULES, RULES
 from exchange.records.trading.trade_tape import BandSet, BudgetReported, Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    cancel_order,
+    grant_budget,
+    instrument_set,
+    new_order,
+    order_attributes,
+    participant_set,
+    replace_order,
+    revoke_budget,
+    status_request,
+)
 
 BUY, SELL = 1, 2
 MARKET, LIMIT = 1, 2
@@ -122,13 +128,18 @@ class SymbolPartition(EmptyPartition):
         account: str | None = None,
     ) -> list[Any]:
         """Send a NewOrder from a session such as ACME-1; its MsgSeqNum is its position."""
-        request = NewOrder(
-            SEQ_INDEX,
-            self.next_position,
-            b"",
+        request = new_order(
             cl_ord_id,
-            OrderAttributes(account, symbol, side, order_type, time_in_force, quantity, price),
-            self._find_units(symbol),
+            side,
+            quantity=quantity,
+            price=price,
+            symbol=symbol,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            account=account,
+            units=self._find_units(symbol),
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -143,8 +154,14 @@ class SymbolPartition(EmptyPartition):
         symbol: str = "ALFA",
     ) -> list[Any]:
         """Send a CancelOrder from a session such as ACME-1."""
-        request = CancelOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, side
+        request = cancel_order(
+            cl_ord_id,
+            orig_cl_ord_id=orig_cl_ord_id,
+            order_position=order_position,
+            symbol=symbol,
+            side=side,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 
@@ -164,15 +181,33 @@ class SymbolPartition(EmptyPartition):
         account: str | None = None,
     ) -> list[Any]:
         """Send a ReplaceOrder from a session such as ACME-1."""
-        request = ReplaceOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, orig_cl_ord_id, order_position, symbol, account, side,
-            order_type, time_in_force, quantity, price, self._find_units(symbol),
-        )  # fmt: skip
+        request = replace_order(
+            cl_ord_id,
+            orig_cl_ord_id=orig_cl_ord_id,
+            order_position=order_position,
+            symbol=symbol,
+            side=side,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            account=account,
+            units=self._find_units(symbol),
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
+        )
         return self.put(order_stream(session.split("-")[0], session), request)
 
     def status(self, session: str, cl_ord_id: str, side: int, *, order_position: int | None = None) -> Any:
         """Send a StatusRequest from a session such as ACME-1 and return the response."""
-        request = StatusRequest(SEQ_INDEX, self.next_position, b"", "Q", cl_ord_id, order_position, "ALFA", side)
+        request = status_request(
+            cl_ord_id,
+            request_id="Q",
+            order_position=order_position,
+            side=side,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
+        )
         (response,) = self.put(order_stream(session.split("-")[0], session), request)
         return response
 
@@ -226,9 +261,7 @@ def reject_of(record: Any) -> tuple[int, str]:
 
 def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> Order:
     """Build an order for tests of the book and the ClOrdID history, which ignore its other attributes."""
-    return Order(
-        "ACME", "ACME-1", b"", position, cl_ord_id, OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, quantity, price)
-    )
+    return Order("ACME", "ACME-1", b"", position, cl_ord_id, order_attributes(BUY, quantity=quantity, price=price))
 
 
 SCALES = {"USD": 2, "ALFA": 0, "BETA": 0}
@@ -256,12 +289,14 @@ class CreditPartition(SymbolPartition):
     def grant(self, amount: int, asset: str = "USD", request: int | None = None, **flags: bool) -> list[Any]:
         """Grant DUNE minor units, by default for a request that the previous record has caused."""
         request = self.next_position - 1 if request is None else request
-        grant = GrantBudget("DUNE", asset, "sym-1", request, exact(amount, asset), SCALES[asset], **flags)
+        grant = grant_budget(
+            "DUNE", amount=exact(amount, asset), asset=asset, scale=SCALES[asset], request=request, **flags
+        )
         return self.put("credit", grant)
 
     def revoke(self, amount: int) -> list[Any]:
         """Take cents from DUNE's budget."""
-        return self.put("credit", RevokeBudget("DUNE", "USD", "sym-1", self.next_position - 1, exact(amount, "USD")))
+        return self.put("credit", revoke_budget("DUNE", amount=exact(amount, "USD"), request=self.next_position - 1))
 
     def refuse(self, asset: str = "USD") -> list[Any]:
         """Respond that DUNE has no further funds."""
@@ -286,19 +321,18 @@ class MassRequestPartition(SymbolPartition):
         self, make: Any, session: str, request_id: str, symbol: str | None = None, side: int | None = None,
         whole_participant: bool = False, reject_reason: RejectReason | None = None, detail: str = "",
     ) -> list[Any]:  # fmt: skip
-        scope = 7 if symbol is None else 1
         request = make(
-            SEQ_INDEX,
-            self.next_position,
-            b"",
-            request_id,
-            scope,
-            symbol,
-            side,
-            whole_participant,
-            TARGETS,
-            reject_reason,
-            detail,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
+            route=b"",
+            request_id=request_id,
+            scope=MassScope.ALL if symbol is None else MassScope.SYMBOL,
+            symbol=symbol,
+            side=side,
+            whole_participant=whole_participant,
+            targets=TARGETS,
+            reject_reason=reject_reason,
+            detail=detail,
         )
         return self.put(order_stream(session.split("-")[0], session), request)
 

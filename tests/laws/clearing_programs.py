@@ -99,7 +99,7 @@ def _operation(choice: random.Random, last_id: int) -> Operation:
             Withdrawal(source, asset, amount),
             Transfer(source, target, asset, amount),
             PlaceHold(hold, source, target, asset, amount, choice.randrange(3)),
-            PlaceHold(hold, "ACME", "BOLT", "USD", 200, 2),
+            PlaceHold(hold, source="ACME", target="BOLT", asset="USD", amount=200, timeout_s=2),
             PostHold(hold, asset, choice.choice((None, amount))),
             PostHold(hold, "USD", choice.choice((150, 250))),
             Transfer("BOLT", "ACME", "USD", 10),

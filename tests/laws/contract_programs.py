@@ -17,7 +17,7 @@ from exchange.records.ledger.operations import (
 )
 from exchange.records.positions import Record
 from exchange.records.trading.operator_commands import CloseOut, InstrumentResumed, ResetBudgets
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
@@ -33,8 +33,8 @@ from tests.exchange.ledger.risk.contract_venue import (
     put_random_input,
     put_random_order,
 )
-from tests.kit.records import UNITS, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.records import instrument_set, new_order, participant_set
+from tests.kit.symbol_partition import BUY, SELL
 from tests.laws.partitions import SequencedPartition
 
 
@@ -65,7 +65,19 @@ def _close_out(venue: ContractVenue, member: str, side: Side, price: int) -> Non
     venue.run()
     end = len(venue.logs["sym-1"].records)
     for _ in range(2):
-        command = CloseOut(member, "close-out:", "RAIN", side, f"0.{price}", "5", "0", end, venue.now, "jane", "")
+        command = CloseOut(
+            member,
+            session="close-out:",
+            symbol="RAIN",
+            side=side,
+            price=f"0.{price}",
+            quantity="5",
+            cash="0",
+            read_end=end,
+            read_at=venue.now,
+            who="jane",
+            why="",
+        )
         venue.put("sym-1", "operator", command)
     venue.run()
 
@@ -75,7 +87,7 @@ def rewording_program() -> list[Record]:
     partition = SequencedPartition(Rules.RELEASE_1_0)
     partition.put("refdata", encode(participant_set("ACME")))
     for number, rules in enumerate((Rules.RELEASE_1_1, Rules.RELEASE_1_2), 1):
-        bid = NewOrder(1, number, b"", f"C{number}", OrderAttributes(None, "RAIN", BUY, LIMIT, DAY, 1, 40), UNITS)
+        bid = new_order(f"C{number}", BUY, quantity=1, price=40, symbol="RAIN", msg_seq_num=number)
         partition.put("refdata", encode(LimitSet(RULES, rules)))
         partition.put("refdata", encode(instrument_set("RAIN", cash_settled=True, description="Rain")))
         partition.put("orders/ACME/ACME-1", encode(bid))
@@ -97,7 +109,7 @@ def result_program() -> list[Record]:
         ("operator", InstrumentResumed("RAIN", "ana", "")),
         ("refdata", InstrumentDelisted("RAIN", settlement_price="0")),
     ), 1):  # fmt: skip
-        bid = NewOrder(1, number, b"", f"C{number}", OrderAttributes(None, "RAIN", BUY, LIMIT, DAY, 1, 40), UNITS)
+        bid = new_order(f"C{number}", BUY, quantity=1, price=40, symbol="RAIN", msg_seq_num=number)
         partition.put("orders/ACME/ACME-1", encode(bid))
         partition.put(stream, encode(step))
     return partition.records

@@ -12,16 +12,13 @@ from exchange.hosting.decoders import DECODERS
 from exchange.market_data.state import FULL_DEPTH, MarketState
 from exchange.market_data.updates import apply_records
 from exchange.matching.order_types import AT_THE_CLOSE, DAY, GOOD_TILL_DATE, LIMIT, MARKET, STOP_LIMIT
-from exchange.records.codec import encode, encode_prefix
+from exchange.records.codec import Payload, encode, encode_prefix
 from exchange.records.ledger.operations import DefineAsset, Deposit, FreezeAccount, Submission
 from exchange.records.trading.market_data import decode_market_data
-from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope
 from exchange.records.trading.order_entry import (
-    MassCancel,
-    MassStatusRequest,
     OrderOptions,
     SelfTradeMode,
-    SessionConnected,
     SessionDisconnected,
     Side,
 )
@@ -30,7 +27,18 @@ from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.trade_tape import CommandRejected, InputRejected, OrderRejected
 from exchange.runtime.times import SECOND_NS
 from tests.kit.clearing_partition import START_TIME
-from tests.kit.records import day_end_at, instrument_set, new_order, participant_set, rules_set
+from tests.kit.records import (
+    day_end_at,
+    instrument_set,
+    kill_switch_set,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    participant_set,
+    phase_set,
+    rules_set,
+    session_connected,
+)
 
 BUY, SELL = Side.BUY, Side.SELL
 PRICE = 1_000_000
@@ -104,8 +112,19 @@ class ControlledVenue:
         **options: Any,
     ) -> None:  # fmt: skip
         order_type = STOP_LIMIT if "stop_price" in options else LIMIT if price else MARKET
-        terms = symbol, side, order_type, time_in_force, lots, price, OrderOptions(**options) if options else None
-        self.send(name, new_order(1, 1, f"C{self._positions['sym-1']}", None, *terms))
+        self.send(
+            name,
+            new_order(
+                f"C{self._positions['sym-1']}",
+                side,
+                quantity=lots,
+                price=price,
+                symbol=symbol,
+                order_type=order_type,
+                time_in_force=time_in_force,
+                options=OrderOptions(**options) if options else None,
+            ),
+        )
 
     def send(self, name: str, record: Any) -> None:
         self.put(f"orders/{name}/{name}-1", record)
@@ -115,7 +134,7 @@ class ControlledVenue:
         return ((number, self.members[number % len(self.members)]) for number in range(size))
 
     def set_phase(self, phase: TradingPhase) -> None:
-        self.put("operator", PhaseSet(None, phase, 0, "jane", "test"))
+        self.put("operator", phase_set(phase, symbol=None, why="test"))
 
     def tick(self, after_ns: int = SECOND_NS) -> None:
         self.now += after_ns
@@ -235,7 +254,7 @@ def expire(venue: ControlledVenue, size: int) -> Event:
 
 def disconnect(venue: ControlledVenue, size: int) -> Event:
     for name in venue.members:
-        venue.send(name, SessionConnected(1, 1, 1, "gateway", 1, cancels=True, grace_ticks=0, good_till_cancel=True))
+        venue.send(name, session_connected(gateway="gateway", cancels=True, good_till_cancel=True))
     rest_orders(venue, size)
     for name in venue.members:
         venue.send(name, SessionDisconnected(1, 1, 1, cancels=True))
@@ -256,11 +275,11 @@ def _for_each_member(act: Callable[[ControlledVenue, str], None]) -> Scenario:
 
 
 def _kill(venue: ControlledVenue, scope: KillScope, name: str = "") -> None:
-    venue.put("operator", KillSwitchSet(scope, name, True, "jane", "test"))
+    venue.put("operator", kill_switch_set(scope, name, why="test"))
 
 
-def _request_all(schema: Any) -> Callable[[ControlledVenue, str], None]:
-    return lambda venue, name: venue.send(name, schema(1, 1, b"", "ALL", 7, None, None, True, ("sym-1",), None, ""))
+def _request_all(build: Callable[..., Payload]) -> Callable[[ControlledVenue, str], None]:
+    return lambda venue, name: venue.send(name, build("ALL", whole_participant=True))
 
 
 def _delist(venue: ControlledVenue) -> None:
@@ -281,8 +300,8 @@ LARGE_EVENTS: dict[str, Scenario] = {
     "day end": _on_book(lambda venue: venue.tick(_DAY_NS)),
     "venue kill switch": _on_book(lambda venue: _kill(venue, KillScope.VENUE)),
     "participant kill switch": _for_each_member(lambda venue, name: _kill(venue, KillScope.PARTICIPANT, name)),
-    "mass cancel": _for_each_member(_request_all(MassCancel)),
-    "mass status": _for_each_member(_request_all(MassStatusRequest)),
+    "mass cancel": _for_each_member(_request_all(mass_cancel)),
+    "mass status": _for_each_member(_request_all(mass_status_request)),
     "freeze": _for_each_member(lambda venue, name: venue.operate(FreezeAccount(name))),
     "delisting": _on_book(_delist),
     "tick size": _on_book(lambda venue: venue.change_instrument(tick="0.05")),
@@ -316,7 +335,7 @@ def cancel_among_instruments(venue: ControlledVenue, size: int) -> Event:
     for number in range(size):
         venue.change_instrument(f"S{number}")
     rest_orders(venue, size)
-    requests = (MassCancel(1, 1, b"", name, 7, None, None, True, ("sym-1",), None, "") for name in "AB")
+    requests = (mass_cancel(name, whole_participant=True) for name in "AB")
     venue.send(_HOUSE, next(requests))  # the first builds indexes
     return lambda: venue.send(_HOUSE, next(requests))
 

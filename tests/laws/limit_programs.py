@@ -4,12 +4,10 @@ import random
 
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Record
-from exchange.records.trading.operator_commands import PhaseSet
-from exchange.records.trading.order_entry import ReplaceOrder
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import Rules
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, phase_set, replace_order, rules_set
+from tests.kit.symbol_partition import BUY, SELL
 from tests.laws.partitions import SequencedPartition
 
 
@@ -32,8 +30,11 @@ def _try_limits(partition: SequencedPartition, member: str, symbol: str, lots: i
 
     put("refdata", instrument_set(symbol, UNITS, lots, reference_price="1"))
     put("refdata", participant_set(member, max_notional="5"))
-    put(orders, new_order(1, 1, "large", None, symbol, BUY, LIMIT, DAY, lots, 1))
+    put(orders, new_order("large", BUY, quantity=lots, price=1, symbol=symbol))
     put("refdata", instrument_set(symbol, UNITS, 10, reference_price="1"))
-    put(orders, ReplaceOrder(1, 2, b"", "reduced", "large", None, symbol, None, BUY, LIMIT, None, lots - 1, 1, UNITS))
-    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
-    put(orders, new_order(1, 3, "cheap", None, symbol, SELL, LIMIT, DAY, 10, 2))
+    put(
+        orders,
+        replace_order("reduced", orig_cl_ord_id="large", symbol=symbol, quantity=lots - 1, price=1, msg_seq_num=2),
+    )
+    put("operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol=symbol))
+    put(orders, new_order("cheap", SELL, quantity=10, price=2, symbol=symbol, msg_seq_num=3))

@@ -5,18 +5,11 @@ import random
 from exchange.matching.matcher import Matcher
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Position, Record, StreamPosition
-from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidCancel,
-    InvalidReplace,
-    ReplaceOrder,
-    StatusRequest,
-)
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import LATEST_RULES, Rules
 from exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
 from exchange.runtime.times import LogTimeNs
-from tests.kit.records import rules_set
+from tests.kit.records import cancel_order, invalid_cancel, invalid_replace, replace_order, rules_set, status_request
 
 FIVE_MINUTES = 300_000_000_000
 """The interval between records, long enough for trading days to end within a program."""
@@ -68,19 +61,57 @@ def corrupt(choice: random.Random, payload: bytes) -> bytes:
 def request_on(choice: random.Random, position: int, cl_ord_id: str, accepted: OrderAccepted) -> Payload:
     order = accepted.attributes
     by_position = choice.choice((None, accepted.order_position))
-    ids = (cl_ord_id, accepted.cl_ord_id, by_position)
     draw = choice.random()
     if draw < 0.3:
-        return CancelOrder(1, position, b"", *ids, order.symbol, order.side)
+        return cancel_order(
+            cl_ord_id,
+            orig_cl_ord_id=accepted.cl_ord_id,
+            order_position=by_position,
+            symbol=order.symbol,
+            side=order.side,
+            msg_seq_num=position,
+        )
     if draw < 0.7:
-        return ReplaceOrder(
-            1, position, b"", *ids, order.symbol, order.account, order.side, 2, choice.choice((None, 0, 1)),
-            choice.choice((None, choice.randrange(1, 55))),
-            choice.choice((None, order.price, choice.randrange(95, 106))), accepted.units,
-        )  # fmt: skip
+        time_in_force = choice.choice((None, 0, 1))
+        return replace_order(
+            cl_ord_id,
+            orig_cl_ord_id=accepted.cl_ord_id,
+            order_position=by_position,
+            symbol=order.symbol,
+            side=order.side,
+            quantity=choice.choice((None, choice.randrange(1, 55))),
+            price=choice.choice((None, order.price, choice.randrange(95, 106))),
+            time_in_force=time_in_force,
+            account=order.account,
+            units=accepted.units,
+            msg_seq_num=position,
+        )
     if draw < 0.9:
         request_id = choice.choice((None, "Q"))
-        return StatusRequest(1, position, b"", request_id, accepted.cl_ord_id, by_position, order.symbol, order.side)
+        return status_request(
+            accepted.cl_ord_id,
+            request_id=request_id,
+            order_position=by_position,
+            symbol=order.symbol,
+            side=order.side,
+            msg_seq_num=position,
+        )
     if draw < 0.95:
-        return InvalidCancel(1, position, b"", *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
-    return InvalidReplace(1, position, b"", *ids, "?", 1, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) ?")
+        return invalid_cancel(
+            cl_ord_id,
+            RejectReason.UNKNOWN_SYMBOL,
+            orig_cl_ord_id=accepted.cl_ord_id,
+            detail="Symbol(55) ?",
+            order_position=by_position,
+            symbol="?",
+            msg_seq_num=position,
+        )
+    return invalid_replace(
+        cl_ord_id,
+        RejectReason.UNKNOWN_SYMBOL,
+        orig_cl_ord_id=accepted.cl_ord_id,
+        detail="Symbol(55) ?",
+        order_position=by_position,
+        symbol="?",
+        msg_seq_num=position,
+    )

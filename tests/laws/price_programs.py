@@ -4,18 +4,25 @@ import random
 
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Record
-from exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import (
-    CancelOrder,
     OrderOptions,
     OrderType,
-    PossDupRequest,
-    ReplaceOrder,
 )
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import Rules
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.records import (
+    UNITS,
+    cancel_order,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+    poss_dup_request,
+    replace_order,
+    rules_set,
+)
+from tests.kit.symbol_partition import BUY, SELL
 from tests.laws.partitions import SequencedPartition
 
 
@@ -41,35 +48,38 @@ def _make_mistakes(partition: SequencedPartition, member: str, symbol: str, lots
         put("refdata", instrument_set(symbol, UNITS, **keys))
 
     def enter(name: str, side: int, price: int) -> None:
-        put(orders, new_order(1, 1, name, None, symbol, side, LIMIT, DAY, lots, price))
+        put(orders, new_order(name, side, quantity=lots, price=price, symbol=symbol))
 
     def resend_too_late(name: str, order: str, quantity: int, price: int) -> None:
-        replace = ReplaceOrder(1, 1, b"", name, order, None, symbol, None, SELL, LIMIT, None, quantity, price, UNITS)
-        put(orders, PossDupRequest(1, 3, 1, False, replace))
+        replace = replace_order(name, orig_cl_ord_id=order, symbol=symbol, side=SELL, quantity=quantity, price=price)
+        put(orders, poss_dup_request(replace, orig_sending_time=1, sending_time=3, stale_after=1))
 
     list_at(100)
     put("refdata", participant_set(member))
     enter("offer", SELL, 104)
     resend_too_late("reduced", "offer", 1, 104)
     resend_too_late("raised", "reduced", 1, 113)
-    put(orders, CancelOrder(1, 1, b"", "cancel", "raised", None, symbol, SELL))
+    put(orders, cancel_order("cancel", orig_cl_ord_id="raised", symbol=symbol, side=SELL))
 
     enter("first-buy", BUY, 101)
     enter("first-sell", SELL, 101)
     for price in (97, 94):  # a cascade
         enter(f"bid-{price}", BUY, price)
         stop = OrderOptions(stop_price=price + 3)
-        put(orders, new_order(1, 1, f"stop-{price}", None, symbol, SELL, OrderType.STOP, DAY, lots, None, stop))
+        put(
+            orders,
+            new_order(f"stop-{price}", SELL, quantity=lots, symbol=symbol, order_type=OrderType.STOP, options=stop),
+        )
     enter("buy", BUY, 100)
     enter("sell", SELL, 100)
 
     list_at(200)
-    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    put("operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol=symbol))
     enter("bid", BUY, 200)
     enter("mistyped", SELL, 2)
     enter("mistyped-again", SELL, 2)
     for _ in range(2):
-        put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
+        put("operator", phase_set(TradingPhase.CONTINUOUS, symbol=symbol))
 
 
 def retreat_program(seed: int, length: int) -> list[Record]:
@@ -90,11 +100,13 @@ def _retreat(partition: SequencedPartition, member: str, symbol: str, lots: int)
         partition.put(stream, encode(record))
 
     def quote(name: str, side: int, price: int, options: OrderOptions | None = post_only) -> None:
-        put(orders, new_order(1, 1, name, None, symbol, side, LIMIT, DAY, lots, price, options))
+        put(orders, new_order(name, side, quantity=lots, price=price, symbol=symbol, options=options))
 
     def move(order: str, quantity: int, price: int) -> None:
-        terms = SELL, LIMIT, None, quantity, price, UNITS
-        put(orders, ReplaceOrder(1, 1, b"", f"{order}+", order, None, symbol, None, *terms))
+        put(
+            orders,
+            replace_order(f"{order}+", orig_cl_ord_id=order, symbol=symbol, side=SELL, quantity=quantity, price=price),
+        )
 
     put("refdata", instrument_set(symbol, UNITS, price_band_bps=500))
     put("refdata", participant_set(member))
@@ -105,10 +117,10 @@ def _retreat(partition: SequencedPartition, member: str, symbol: str, lots: int)
     move("band", 1, 94)
     move("band+", 1, 106)
 
-    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    put("operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol=symbol))
     move("auction", lots, 104)
     quote("crossing", BUY, 101)
-    put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
+    put("operator", phase_set(TradingPhase.CONTINUOUS, symbol=symbol))
 
     put("operator", InstrumentHalted(symbol, "jane", ""))
     move("auction+", lots, 105)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 from msgspec import structs
+from msgspec.structs import asdict
 
 from exchange.decoding.decoder import Decoder
 from exchange.ledger.risk import RiskDecoder
@@ -27,30 +28,27 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
 from exchange.records.trading.news import NewsPublished
 from exchange.records.trading.operator_commands import (
-    AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
-    KillSwitchSet,
-    PhaseSet,
 )
 from exchange.records.trading.order_entry import (
+    NO_ORDER,
     DisconnectCompleted,
     GatewayAlive,
-    InvalidOrder,
-    MassCancel,
-    MassStatusRequest,
+    MassScope,
     NewOrder,
     OrderAttributes,
     OrderOptions,
+    OrderType,
     PossDupRequest,
     ReplaceOrder,
     Request,
     SelfTradeMode,
-    SessionConnected,
     SessionDisconnected,
-    StatusRequest,
+    Side,
+    TimeInForce,
 )
 from exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
@@ -58,7 +56,26 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from exchange.runtime.times import DAY_NS
 from tests.kit.clearing_partition import TRADES, funded
-from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
+from tests.kit.records import (
+    UNITS,
+    amend,
+    amend_trade,
+    calendar_set,
+    day_end_at,
+    instrument_set,
+    invalid_order,
+    kill_switch_set,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    order_attributes,
+    participant_set,
+    phase_set,
+    poss_dup_request,
+    session_connected,
+    session_set,
+    status_request,
+)
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.contract_programs import close_out_program, contract_program
 from tests.laws.credit_programs import credit_program
@@ -127,7 +144,7 @@ def program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list[Record]
             sequence.put("operator", encode(CancelOnBehalf(choice.randrange(len(sequence.records)), "jane", "")))
         elif number % 200 in (192, 198):
             scope, name = _KILL_SWITCHES[number // 200 % 3]
-            sequence.put("operator", encode(KillSwitchSet(scope, name, number % 200 == 192, "jane", "")))
+            sequence.put("operator", encode(kill_switch_set(scope, name, active=number % 200 == 192)))
         elif number % 40 == 34:
             sequence.put(*_epoch_or_heartbeat(choice))
         else:
@@ -172,13 +189,22 @@ def listing_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list
             sequence.put("refdata", encode(InstrumentDelisted("ALFA", moved_to=choice.choice((None, "sym-2")))))
         elif phase == 32:
             orders, others = (f"N{number + 4}", f"N{number - 9}"), (f"N{number + 5}",)
-            sequence.put("moved-orders", encode(ClOrdIdsMoved("ALFA", "sym-2", "ACME", orders, others)))
+            sequence.put(
+                "moved-orders",
+                encode(ClOrdIdsMoved("ALFA", source="sym-2", participant="ACME", orders=orders, others=others)),
+            )
         else:
             if sequence.accepted and choice.random() < 0.25:
                 request = request_on(choice, position, f"N{number}", choice.choice(sequence.accepted[-12:]))
             else:
-                terms = choice.choice((1, 2)), 2, 1, choice.randrange(1, 45), choice.randrange(98, 103)
-                request = NewOrder(1, position, b"", f"N{number}", OrderAttributes(None, "ALFA", *terms), UNITS)
+                request = new_order(
+                    f"N{number}",
+                    choice.choice((1, 2)),
+                    quantity=choice.randrange(1, 45),
+                    price=choice.randrange(98, 103),
+                    time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+                    msg_seq_num=position,
+                )
             if isinstance(request, NewOrder | ReplaceOrder) and choice.random() < 0.9:
                 request = amend(request, units=units)
             sequence.put("orders/ACME/ACME-1", encode(request))
@@ -194,9 +220,15 @@ def aging_program(seed: int, length: int) -> list[Record]:
         sequence.put("refdata", encode(record))
     for number in range(1, length + 1):
         name = f"C{choice.randrange(30)}"
-        attributes = OrderAttributes(None, "ALFA", choice.choice((1, 2)), 2, 1, 1, 100)
-        order = NewOrder(1, number, b"", name, attributes, (1, 2, 1, 0))
-        lookup = StatusRequest(1, number, b"", None, name, -1, "*", 1)
+        order = new_order(
+            name,
+            choice.choice((1, 2)),
+            quantity=1,
+            price=100,
+            time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+            msg_seq_num=number,
+        )
+        lookup = status_request(name, order_position=NO_ORDER, symbol="*", msg_seq_num=number)
         sequence.put("orders/ACME/ACME-1", encode(choice.choice((order, order, lookup))))
         if choice.randrange(6) == 0:
             sequence.skipped_ns += DAY_NS
@@ -220,17 +252,27 @@ def rulebook_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> lis
     for number in range(length):
         position, step = len(sequence.records), number % 50
         if step in phases:
-            sequence.put("operator", encode(PhaseSet(None, phases[step], 3000 * (step == 42), "jane", "")))
+            sequence.put("operator", encode(phase_set(phases[step], symbol=None, duration_s=3000 * (step == 42))))
         elif number % 100 == 53:
-            schedule = Schedule(600, 3600, 80_000, 86_000, ZoneOffsets("UTC"), tuple(range(7)))
+            schedule = Schedule(
+                opening_auction=600,
+                continuous=3600,
+                closing_auction=80_000,
+                close=86_000,
+                zone=ZoneOffsets("UTC"),
+                weekdays=tuple(range(7)),
+            )
             sequence.put("refdata", encode(calendar_set(86_000, schedule=schedule if number % 200 == 53 else None)))
         elif number % 150 in (145, 22) and number > 22:  # from an auction that ends meanwhile, until after the next
             sequence.put("refdata", encode(SafeModeSet(number % 150 == 145)))
         elif step % 8 == 1:
             sequence.put("clock", b"")
         elif step % 8 == 7 and sequence.trades:
-            trade, terms = choice.choice(sequence.trades[-7:]), choice.choice(((None, "0"), ("0.9", None), ("1", "1")))
-            sequence.put("operator", encode(AmendTrade(trade.cause, trade.number, *terms, "jane", "")))
+            trade = choice.choice(sequence.trades[-7:])
+            price, quantity = choice.choice(((None, "0"), ("0.9", None), ("1", "1")))
+            sequence.put(
+                "operator", encode(amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity))
+            )
         elif sequence.accepted and choice.random() < 0.1:
             order = choice.choice(sequence.accepted[-8:])
             request = request_on(choice, position, f"N{number}", order)
@@ -238,7 +280,7 @@ def rulebook_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> lis
         else:
             attributes = _special_attributes(choice, sequence.records[-1].sequencing_time, step < 10)
             stream = choice.choice(("orders/ACME/ACME-1", "orders/BOLT/BOLT-1"))
-            sequence.put(stream, encode(NewOrder(1, position, b"", f"N{number}", attributes, UNITS)))
+            sequence.put(stream, encode(new_order(f"N{number}", **asdict(attributes), msg_seq_num=position)))
     return sequence.records
 
 
@@ -272,7 +314,14 @@ def _special_attributes(choice: random.Random, now: int, is_opening: bool) -> Or
             (20, 0, None, None),
         )
     )
-    return OrderAttributes(None, "ALFA", side, order_type, time_in_force, choice.randrange(2, 10), limit, options)
+    return order_attributes(
+        side,
+        quantity=choice.randrange(2, 10),
+        price=limit,
+        order_type=order_type,
+        time_in_force=time_in_force,
+        options=options,
+    )
 
 
 def news_program(seed: int, length: int) -> list[Record]:
@@ -288,11 +337,24 @@ def news_program(seed: int, length: int) -> list[Record]:
         if number % 5 == 0 and late:
             sequence.put("refdata", encode(late.pop(0)))
         recipients = choice.choice((None, ("ACME",), ("ACME", "BOLT", "NONE")))
-        stream, record = choice.choice((
-            ("emergency/operator/news", NewsPublished(f"{number:x}", "雨", "a\nb", recipients, "user-1", "jane", "")),
-            ("emergency/operator", InstrumentHalted("ALFA", "jane", f"reason {number} (by ann)")),
-            ("operator", InstrumentResumed("ALFA", "jane", "")),
-        ))  # fmt: skip
+        stream, record = choice.choice(
+            (
+                (
+                    "emergency/operator/news",
+                    NewsPublished(
+                        id=f"{number:x}",
+                        headline="雨",
+                        text="a\nb",
+                        participants=recipients,
+                        public_partition="user-1",
+                        who="jane",
+                        key="",
+                    ),
+                ),
+                ("emergency/operator", InstrumentHalted("ALFA", "jane", f"reason {number} (by ann)")),
+                ("operator", InstrumentResumed("ALFA", "jane", "")),
+            )
+        )
         sequence.put(stream, corrupt(choice, encode(record)) if choice.random() < 0.1 else encode(record))
     return sequence.records
 
@@ -323,7 +385,13 @@ def _order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
         return order
     now = 1_750_000_000_000_000_000 + position * FIVE_MINUTES
     orig_sending_time = choice.choice((None, now, now - 3 * FIVE_MINUTES, now - 9 * FIVE_MINUTES))
-    return PossDupRequest(orig_sending_time, now, 5 * FIVE_MINUTES, choice.random() < 0.5, order)
+    return poss_dup_request(
+        order,
+        orig_sending_time=orig_sending_time,
+        sending_time=now,
+        stale_after=5 * FIVE_MINUTES,
+        poss_resend=choice.random() < 0.5,
+    )
 
 
 def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
@@ -332,38 +400,46 @@ def _new_order(choice: random.Random, position: int, cl_ord_id: str) -> Payload:
     units = _BETA_UNITS if symbol == "BETA" else UNITS
     draw = choice.random()
     if symbol == "BETA" and draw < 0.6:  # notionals above 64 bits
-        return NewOrder(
-            1,
-            position,
-            b"",
+        return new_order(
             cl_ord_id,
-            OrderAttributes(None, symbol, side, 2, 1, choice.randrange(1, 55), 2**63 - 1),
-            units,
+            side,
+            quantity=choice.randrange(1, 55),
+            price=2**63 - 1,
+            symbol=symbol,
+            time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+            units=units,
+            msg_seq_num=position,
         )
     if draw < 0.85:
-        return NewOrder(
-            1,
-            position,
-            b"",
+        account, time_in_force = choice.choice((None, "HOUSE")), choice.choice((0, 0, 1, 1, 3, 4))
+        return new_order(
             cl_ord_id,
-            OrderAttributes(
-                choice.choice((None, "HOUSE")),
-                symbol,
-                side,
-                2,
-                choice.choice((0, 0, 1, 1, 3, 4)),
-                choice.randrange(0, 55),
-                choice.choice((None, *range(95, 106))),
-            ),
-            units,
+            side,
+            quantity=choice.randrange(0, 55),
+            price=choice.choice((None, *range(95, 106))),
+            symbol=symbol,
+            time_in_force=time_in_force,
+            account=account,
+            units=units,
+            msg_seq_num=position,
         )
     if draw < 0.95:
         quantity = choice.randrange(1, 40)
         options = OrderOptions(min_qty=quantity // 2) if quantity > 20 else None
-        return NewOrder(
-            1, position, b"", cl_ord_id, OrderAttributes(None, symbol, side, 1, 3, quantity, None, options), units
+        return new_order(
+            cl_ord_id,
+            side,
+            quantity=quantity,
+            symbol=symbol,
+            order_type=OrderType.MARKET,
+            time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL,
+            options=options,
+            units=units,
+            msg_seq_num=position,
         )
-    return InvalidOrder(1, position, b"", cl_ord_id, None, "?", side, RejectReason.PRICE_OFF_TICK, "Price(44) 0.001")
+    return invalid_order(
+        cl_ord_id, RejectReason.PRICE_OFF_TICK, detail="Price(44) 0.001", symbol="?", side=side, msg_seq_num=position
+    )
 
 
 def _epoch_or_heartbeat(choice: random.Random) -> tuple[str, bytes]:
@@ -376,11 +452,26 @@ def _connection_or_mass_request(choice: random.Random, position: int, cl_ord_id:
     """Generate a connection record or a mass request."""
     draw = choice.random()
     if draw < 0.5:
-        scope = choice.choice(((7, None, None), (1, "ALFA", None), (1, "ALFA", 1), (1, "NONE", None)))
-        make = choice.choice((MassCancel, MassStatusRequest, MassStatusRequest))
-        return make(1, position, b"", cl_ord_id, *scope, choice.random() < 0.5, ("sym-1", "sym-2"))
+        symbol, side = choice.choice(((None, None), ("ALFA", None), ("ALFA", Side.BUY), ("NONE", None)))
+        build = choice.choice((mass_cancel, mass_status_request, mass_status_request))
+        return build(
+            cl_ord_id,
+            scope=MassScope.ALL if symbol is None else MassScope.SYMBOL,
+            symbol=symbol,
+            side=side,
+            whole_participant=choice.random() < 0.5,
+            targets=("sym-1", "sym-2"),
+            msg_seq_num=position,
+        )
     if draw < 0.8:
-        return SessionConnected(1, position, position, "gateway-1", choice.randrange(1, 4), True, 2, draw < 0.6)
+        return session_connected(
+            fencing_token=position,
+            instance_id=choice.randrange(1, 4),
+            cancels=True,
+            grace_ticks=2,
+            good_till_cancel=draw < 0.6,
+            msg_seq_num=position,
+        )
     if draw < 0.9:
         return SessionDisconnected(1, position, choice.randrange(position), draw < 0.85)
     return DisconnectCompleted(1, position, choice.randrange(position), draw < 0.95)

@@ -23,7 +23,7 @@ from exchange.records.kinds import Kind
 from exchange.records.positions import Position, Record, StreamPosition
 from exchange.records.registry import decode_record
 from exchange.records.trading.operator_commands import is_command_stream
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import MassResponse, decode_tape
 from exchange.records.trading.user_feed import decode_user_feed
 from exchange.runtime.times import LogTimeNs
@@ -32,7 +32,7 @@ from gateway.sessions.delivery.dispatcher import recipients
 from gateway.sessions.delivery.mass_requests import MassRequests
 from tests.kit.clearing_partition import funded
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS
+from tests.kit.records import new_order
 from tests.laws.clearing_programs import clearing_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.programs import (
@@ -245,7 +245,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     valid = _record(
         position + 1,
         "orders/ACME/ACME-1",
-        encode(NewOrder(1, 2, b"", "FRESH", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96), UNITS)),
+        encode(new_order("FRESH", Side.BUY, quantity=5, price=96, msg_seq_num=2)),
     )
     assert decoder.apply(*valid) == restored.apply(*valid)
 
@@ -256,7 +256,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     [
         (
             "orders/ACME/ACME-1",
-            encode(NewOrder(1, 2, b"", "\u0100", OrderAttributes(None, "ALFA", 1, 2, 0, 5, 96), UNITS)),
+            encode(new_order("\u0100", Side.BUY, quantity=5, price=96, msg_seq_num=2)),
         )
     ]
 )

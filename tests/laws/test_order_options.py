@@ -205,7 +205,16 @@ def test_ticket_of_console_sends_option(example: Example) -> None:
 @for_each_option()
 def test_trace_and_console_show_option(example: Example) -> None:
     request = convert(encode_order(build_order(example), NINE_O_CLOCK))
-    entry = TraceEntry("sym-1", Record(0, "orders/ACME/ACME-1", 0, 0, 0, b""), "new_order", None, None, request)
+    entry = TraceEntry(
+        "sym-1",
+        record=Record(
+            position=0, stream="orders/ACME/ACME-1", stream_position=0, event_time=0, sequencing_time=0, payload=b""
+        ),
+        kind="new_order",
+        exec_id=None,
+        request=None,
+        subject=request,
+    )
     assert entry.describe(UNITS)[example.stored[0]] == example.traced
     assert example.listed in describe_terms(request.attributes, UNITS)
 

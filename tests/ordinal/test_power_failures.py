@@ -8,16 +8,17 @@ import pytest
 from exchange.hosting import pending_commands
 from exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from exchange.hosting.safe_mode_request import SafeModeRequest, remove_request, save_request
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from exchange.runtime.files import write_private_file
 from ordinal.cli.app import run_command
 from ordinal.supervisor.data_directory import BACKUP_MARKER, RESTORE_MARKER
 from tests.kit.configs import write_demo
 from tests.kit.drive import list_lost, read_files, watched_drive, write_files
 from tests.kit.logs import write_derived_log
+from tests.kit.records import kill_switch_set
 from tests.ordinal.history.reporting.market import Market
 
-KILL = PendingCommand(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "user:ana", "runaway"), "sym-1", 1)
+KILL = PendingCommand(kill_switch_set(KillScope.PARTICIPANT, "ACME", who="user:ana", why="runaway"), "sym-1", 1)
 SEGMENT = "log/segment-00000001.log"
 
 

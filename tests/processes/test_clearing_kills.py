@@ -106,7 +106,7 @@ class Load:
             operations = (
                 op.Deposit(wait, "100", "USD"),
                 op.Transfer(wait, "ACME", "0.07", "USD"),
-                op.PlaceHold(name, wait, "BOLT", "30", "USD"),
+                op.PlaceHold(name, source=wait, target="BOLT", amount="30", asset="USD"),
                 op.Chain((op.PostHold(name, "20", "USD"), op.Withdrawal(wait, "3", "USD"))),
                 op.CallFunction("split", (wait, "ACME", "BOLT"), ("USD",), ("1000", "250")),
             )

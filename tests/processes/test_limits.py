@@ -177,4 +177,8 @@ async def test_ledger_accounts(tmp_path: Path) -> None:
 
 async def test_open_holds(tmp_path: Path) -> None:
     async with filled_venue(tmp_path) as (venue, _):
-        await fill_ledger(venue, LIMITS["open_holds"], lambda it: PlaceHold(it, "CRUX", "BOLT", "0.01", "USD", 86_400))
+        await fill_ledger(
+            venue,
+            LIMITS["open_holds"],
+            lambda it: PlaceHold(it, source="CRUX", target="BOLT", amount="0.01", asset="USD", timeout_s=86_400),
+        )

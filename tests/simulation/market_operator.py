@@ -15,11 +15,9 @@ from exchange.records.trading import trade_tape
 from exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours, find_recipient
 from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
-    AmendTrade,
     CloseOut,
     InstrumentHalted,
     InstrumentResumed,
-    PhaseSet,
     ResetBudgets,
 )
 from exchange.records.trading.phases import TradingPhase
@@ -33,6 +31,7 @@ from ordinal.api.ledger.presenter import Presenter
 from ordinal.api.ledger.responses import Balances
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import Venue
+from tests.kit.records import amend_trade, phase_set
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
 
@@ -207,7 +206,7 @@ def draw_commands(rng: random.Random, symbol: str, settled: Sequence[ObservedRec
 
 def _draw_amendment(rng: random.Random, trade: trade_tape.Trade) -> Payload:
     price, quantity = rng.choice(((None, "0"), (None, "0"), ("9.98", None), (None, "1"), ("10.02", "1")))
-    return AmendTrade(trade.cause, trade.number, price, quantity, _WHO, _WHY)
+    return amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity, who=_WHO, why=_WHY)
 
 
 def _draw_interruption(rng: random.Random, symbol: str) -> Payload:
@@ -215,7 +214,7 @@ def _draw_interruption(rng: random.Random, symbol: str) -> Payload:
         return InstrumentHalted(symbol, _WHO, _WHY)
     phase = rng.choice(OPERATOR_PHASES)
     duration_s = rng.choice((0, 1)) if phase.is_auction else 0
-    return PhaseSet(rng.choice((symbol, symbol, None)), phase, duration_s, _WHO, _WHY)
+    return phase_set(phase, symbol=rng.choice((symbol, symbol, None)), duration_s=duration_s, who=_WHO, why=_WHY)
 
 
 def _draw_reopening(rng: random.Random, symbol: str, current: TradingPhase) -> Payload:
@@ -224,4 +223,4 @@ def _draw_reopening(rng: random.Random, symbol: str, current: TradingPhase) -> P
         return _draw_interruption(rng, symbol)
     if current is TradingPhase.HALTED:
         return InstrumentResumed(symbol, _WHO, _WHY)
-    return PhaseSet(None, TradingPhase.CONTINUOUS, 0, _WHO, _WHY)
+    return phase_set(TradingPhase.CONTINUOUS, symbol=None, who=_WHO, why=_WHY)

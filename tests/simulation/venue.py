@@ -36,6 +36,7 @@ from ordinal.admin.start import publish_reference_data
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from tests.kit.configs import SEPARATE
+from tests.kit.records import decoder_activated
 from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import FixClient
@@ -427,8 +428,12 @@ async def _prepare(venue: Venue, schedule: TradingHours | None) -> None:
             specs = venue.decoders
             activated = [
                 encode(
-                    decoder_commands.DecoderActivated(
-                        kind, partition, End(0), specs[kind].factory(partition).version, "", CONFIG, ""
+                    decoder_activated(
+                        kind,
+                        partition=partition,
+                        position=End(0),
+                        version=specs[kind].factory(partition).version,
+                        who=CONFIG,
                     )
                 )
                 for kind, partition in sorted(venue.decoder_pairs, key=lambda pair: pair[1])

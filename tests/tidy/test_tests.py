@@ -1,8 +1,9 @@
 """Tests share code through helper modules, most of which are in `tests/kit`."""
 
+import ast
 from pathlib import Path
 
-from tests.tidy.sources import ROOT, imports, list_files, within
+from tests.tidy.sources import ROOT, imports, list_files, modules, tree, within
 
 
 def list_imports() -> list[tuple[Path, str]]:
@@ -17,3 +18,24 @@ def test_nothing_imports_a_test_file() -> None:
 def test_only_tests_of_the_benchmarks_import_them() -> None:
     importers = {path for path, module in list_imports() if within(module, "bench") and path.is_relative_to("tests")}
     assert [path for path in importers if not path.name.endswith("_benchmark.py")] == []
+
+
+def list_record_names() -> set[str]:
+    """Return the names of the product's structs, named tuples and dataclasses: the classes with fields."""
+    classes = (node for path in modules().values() for node in tree(path).body if isinstance(node, ast.ClassDef))
+    return {node.name for node in classes if any(isinstance(each, ast.AnnAssign) for each in node.body)}
+
+
+def test_no_record_is_built_from_a_long_row_of_unnamed_values() -> None:
+    """Five positional arguments with a literal among them need keywords, or a builder of `tests/kit/records.py`."""
+    records = list_record_names()
+    unexplained = [
+        f"{path.relative_to(ROOT)}:{call.lineno}"
+        for path in list_files("tests/*.py")
+        for call in ast.walk(tree(path))
+        if isinstance(call, ast.Call)
+        and len(call.args) >= 5
+        and any(isinstance(argument, ast.Constant) for argument in call.args)
+        and ast.unparse(call.func).rpartition(".")[2] in records
+    ]
+    assert unexplained == []

@@ -6,16 +6,24 @@ import pytest
 
 from exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
 from exchange.decoding.runner import under_quarantine
-from exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
+from exchange.records.platform.decoder_commands import DecoderSuspended
 from exchange.records.positions import End, Position, Record, StreamPosition
 from exchange.runtime.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive
+from tests.kit.records import decoder_activated, position_quarantined
 from tests.kit.waiting import until
 
 RECORDS = [
-    Record(Position(index), "in", StreamPosition(index), LogTimeNs(1), LogTimeNs(2), payload)
+    Record(
+        position=Position(index),
+        stream="in",
+        stream_position=StreamPosition(index),
+        event_time=LogTimeNs(1),
+        sequencing_time=LogTimeNs(2),
+        payload=payload,
+    )
     for index, payload in enumerate((b"a", b"b", b"crash", b"d", b"crash", b"f", b"g"))
 ]
 DERIVED = [b"1 a", b"2 b", b"unread 2", b"3 d", b"unread 4", b"4 f", b"5 g"]
@@ -36,21 +44,21 @@ def test_a_decoder_that_is_restored_anywhere_rejects_the_same_records(end: int) 
 
 def test_decisions_are_filtered_by_decoder_kind_and_partition() -> None:
     history = [
-        PositionQuarantined("echo", "sym-1", 7, "ana", ""),
-        PositionQuarantined("echo", "sym-2", 8, "ana", ""),
-        PositionQuarantined("matcher", "sym-1", 9, "ana", ""),
-        DecoderActivated("echo", "sym-2", 10, "one", "0f", "ana", ""),
-        PositionQuarantined("echo", "sym-1", 11, "ana", ""),
+        position_quarantined("echo", position=7),
+        position_quarantined("echo", partition="sym-2", position=8),
+        position_quarantined("matcher", position=9),
+        decoder_activated("echo", partition="sym-2", position=10, version="one", source_digest="0f"),
+        position_quarantined("echo", position=11),
     ]
     assert decisions_about("echo", "sym-1", history) == Decisions(frozenset((7, 11)))
 
 
 def test_versions_have_ranges_and_none_is_active_while_suspended() -> None:
     history = [
-        DecoderActivated("echo", "sym-1", 0, "one", "0f", "ana", ""),
+        decoder_activated("echo", position=0, version="one", source_digest="0f"),
         DecoderSuspended("echo", "sym-1", "ana", ""),
-        DecoderActivated("echo", "sym-1", 0, "one", "0f", "ana", "resumed"),
-        DecoderActivated("echo", "sym-1", 40, "two", "1e", "ana", ""),
+        decoder_activated("echo", position=0, version="one", source_digest="0f", why="resumed"),
+        decoder_activated("echo", position=40, version="two", source_digest="1e"),
     ]
     version_ranges = (VersionRange(End(0), "one", "0f"), VersionRange(End(40), "two", "1e"))
     active = decisions_about("echo", "sym-1", history)
@@ -64,7 +72,7 @@ def test_versions_have_ranges_and_none_is_active_while_suspended() -> None:
         None,
     )
     rolled_back = decisions_about(
-        "echo", "sym-1", [*history, DecoderActivated("echo", "sym-1", 70, "one", "0f", "ana", "")]
+        "echo", "sym-1", [*history, decoder_activated("echo", position=70, version="one", source_digest="0f")]
     )
     assert (rolled_back.version_at(69), rolled_back.version_at(70)) == ("two", "one")
 
@@ -83,10 +91,10 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
                 "ordinal admin quarantine sym-1 3 --decoder echo --why TEXT"
             )
-            assert driver.is_affected_by(PositionQuarantined("echo", "sym-1", 3, "ana", ""))
-            assert not driver.is_affected_by(PositionQuarantined("echo", "sym-1", 2, "ana", ""))
-            assert not driver.is_affected_by(PositionQuarantined("echo", "sym-2", 3, "ana", ""))
-            assert not driver.is_affected_by(PositionQuarantined("matcher", "sym-1", 3, "ana", ""))
+            assert driver.is_affected_by(position_quarantined("echo", position=3))
+            assert not driver.is_affected_by(position_quarantined("echo", position=2))
+            assert not driver.is_affected_by(position_quarantined("echo", partition="sym-2", position=3))
+            assert not driver.is_affected_by(position_quarantined("matcher", position=3))
         assert venue.payloads("user-1", "even") + venue.payloads("user-1", "odd") == [b"2 x", b"1 x"]
         async with echo_replica(venue, decisions=Decisions(frozenset((3,)))) as driver:
             await until(lambda: driver.status().position == 6)

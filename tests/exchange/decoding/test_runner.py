@@ -8,10 +8,11 @@ from exchange.runtime.times import LogTimeNs
 from exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
 from tests.kit.decoders import Derived, rederive
+from tests.kit.records import read_run
 
 
 def run(position: int, first: int, *payloads: bytes) -> ReadRun:
-    return ReadRun("in", Position(position), StreamPosition(first), LogTimeNs(1), LogTimeNs(2), list(payloads))
+    return read_run("in", list(payloads), position=position, first=first, event_time=1, sequencing_time=2)
 
 
 def test_output_position_counts_the_records_emitted_to_the_stream() -> None:

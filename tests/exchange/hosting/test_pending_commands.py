@@ -13,10 +13,11 @@ import pytest
 
 from exchange.hosting import pending_commands
 from exchange.hosting.pending_commands import NotKeptError, PendingCommand, PendingCommands
-from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope
 from tests.kit.disks import small_file_system
+from tests.kit.records import kill_switch_set
 
-KILL = PendingCommand(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "user:ana", "runaway"), "sym-1", 1)
+KILL = PendingCommand(kill_switch_set(KillScope.PARTICIPANT, "ACME", who="user:ana", why="runaway"), "sym-1", 1)
 HALT = PendingCommand(InstrumentHalted("ALFA", "user:ana", ""), None, 2)
 
 

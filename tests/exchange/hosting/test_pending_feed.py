@@ -9,13 +9,14 @@ import pytest
 from exchange.hosting import pending_commands
 from exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from exchange.hosting.pending_feed import PendingFeed
-from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope
 from tests.kit.fix_client import summarize_reports
 from tests.kit.in_process_venue import Venue
 from tests.kit.in_process_venue import venue as in_process_venue
+from tests.kit.records import kill_switch_set
 from tests.kit.waiting import until
 
-KILL = KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "user:ana", "")
+KILL = kill_switch_set(KillScope.PARTICIPANT, "ACME", who="user:ana")
 
 
 @pytest.fixture

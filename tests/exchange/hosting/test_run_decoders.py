@@ -14,10 +14,10 @@ from exchange.hosting.process_config import Role
 from exchange.hosting.run_decoders import _build_driver
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import LimitSet
-from exchange.streams.api import ReadRun
 from exchange.telemetry.status_socket import read_progress_mark
 from ordinal.config.process_plan import plan_processes
 from tests.kit.configs import demo_venue
+from tests.kit.records import read_run
 
 
 @pytest.fixture(autouse=True)
@@ -36,7 +36,7 @@ async def test_a_decoder_shows_its_progress_within_a_delivery(kind: str, tmp_pat
     os.utime(config.status_path, ns=(0, 0))
     driver = _build_driver(config, Role.parse(f"{kind}:sym-1:a"), defaultdict(Mock))
     await driver.start()
-    driver.on_records(ReadRun("refdata", 0, 0, 0, 0, [encode(LimitSet("remembered_trades", 10))]))
+    driver.on_records(read_run("refdata", [encode(LimitSet("remembered_trades", 10))]))
     assert read_progress_mark(config.status_path) > 0
 
 

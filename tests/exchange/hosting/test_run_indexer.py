@@ -59,9 +59,19 @@ def configure(
 ) -> ProcessConfig:
     homes = tuple(PartitionHome(name, JETSTREAM) for name in partitions)
     config = ProcessConfig(
-        ADMIN, address.venue, str(directory), str(directory), ("indexer",), homes, {}, (), 1, "keep",
-        LimitTable(limits), jetstream=address,
-    )  # fmt: skip
+        ADMIN,
+        address.venue,
+        data_dir=str(directory),
+        run_dir=str(directory),
+        roles=("indexer",),
+        partitions=homes,
+        sequencers={},
+        access=(),
+        settle_level=1,
+        history="keep",
+        limits=LimitTable(limits),
+        jetstream=address,
+    )
     directory.mkdir(exist_ok=True)
     write_process_config(config)
     return config
@@ -98,7 +108,14 @@ async def run_to_failure(config: ProcessConfig, exit_code: int = 78) -> None:
 
 
 def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape") -> Append:
-    return Append("sym-1", stream, StreamPosition(first), token, tag, [(LogTimeNs(1), [b"x"] * count)])
+    return Append(
+        "sym-1",
+        stream,
+        first=StreamPosition(first),
+        fencing_token=token,
+        tag=tag,
+        runs=[(LogTimeNs(1), [b"x"] * count)],
+    )
 
 
 async def test_three_indexers_create_the_logs_together_and_add_partitions(

@@ -10,11 +10,11 @@ from exchange.market_data.updates import InstrumentUpdate, apply_records
 from exchange.records.positions import Outputs
 from exchange.records.trading.market_data import MarketDataRecord, decode_market_data
 from exchange.records.trading.operator_commands import CancelOnBehalf
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from exchange.records.trading.order_entry import OrderOptions
 from exchange.records.trading.rules import LATEST_RULES
 from tests.kit.decoders import with_rules
-from tests.kit.records import UNITS
-from tests.kit.symbol_partition import DAY, LIMIT, EmptyPartition
+from tests.kit.records import new_order
+from tests.kit.symbol_partition import DAY, EmptyPartition
 
 STREAM = "orders/ACME/ACME-1"
 
@@ -50,8 +50,18 @@ class Market(EmptyPartition):
     def order(self, side: int, quantity: int, price: int, time_in_force: int = DAY, min_qty: int = 0) -> int:
         """Enter a limit order for ALFA and return its position."""
         options = OrderOptions(min_qty) if min_qty else None
-        attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, price, options)
-        self.put(STREAM, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes, UNITS))
+        self.put(
+            STREAM,
+            new_order(
+                f"C{self.next_position}",
+                side,
+                quantity=quantity,
+                price=price,
+                time_in_force=time_in_force,
+                options=options,
+                msg_seq_num=self.next_position,
+            ),
+        )
         return self.next_position - 1
 
     def operator_cancel(self, position: int) -> None:

@@ -17,16 +17,25 @@ from exchange.records.codec import MAX_INT, encode
 from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.clock import MatcherHeartbeat
 from exchange.records.trading.entities import Units
-from exchange.records.trading.market_data import PublicTrade
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from exchange.records.trading.phases import UTC, TradingPhase
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.market_data.market import STREAM, Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS, amend, calendar_set, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL, EmptyPartition
+from tests.kit.records import (
+    UNITS,
+    amend,
+    amend_trade,
+    bust_trade,
+    calendar_set,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+    public_trade,
+)
+from tests.kit.symbol_partition import BUY, GTC, SELL, EmptyPartition
 
 SECOND = 10**9
 DAY_NS = 86_400 * SECOND
@@ -45,19 +54,22 @@ class Venue(Market):
     def trade(self, price: int, quantity: int = 1, symbol: str = "ALFA") -> Any:
         """Enter a sell and a buy order, and return the last tape record."""
         for side in (SELL, BUY):
-            attributes = OrderAttributes(None, symbol, side, LIMIT, GTC, quantity, price)
-            order = NewOrder(1, 1, b"", f"C{self.next_position}", attributes, UNITS)
+            order = new_order(
+                f"C{self.next_position}", side, quantity=quantity, price=price, symbol=symbol, time_in_force=GTC
+            )
             tape = self.put(STREAM, amend(order, units=self.matcher.instruments[symbol].units))
         return tape[-1]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None) -> Any:
-        return self.put("operator", AmendTrade(trade.cause, trade.number, price, quantity, "jane", ""))[0]
+        return self.put(
+            "operator", amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity)
+        )[0]
 
     def bust(self, trade: Trade) -> None:
         assert self.amend(trade, quantity="0").quantity == 0
 
     def enter(self, phase: TradingPhase) -> list[Any]:
-        return self.put("operator", PhaseSet("ALFA", phase, 0, "jane", ""))
+        return self.put("operator", phase_set(phase))
 
     def wait(self, duration_ns: int) -> None:
         self.time_offset += duration_ns
@@ -124,7 +136,7 @@ def test_bust_is_followed_although_a_lower_limit_precedes_its_tape_record() -> N
     outlier = venue.trade(1)
     for _ in range(trade_window.PAGE + 10):
         venue.trade(100)
-    bust = encode(AmendTrade(outlier.cause, 1, None, "0", "jane", ""))
+    bust = encode(bust_trade(outlier.cause))
     ((_, tape_record),) = EmptyPartition.put_bytes(venue, "operator", bust)
     venue.put("refdata", LimitSet("remembered_trades", 1))
     venue.unread += venue.decode("tape", tape_record)
@@ -205,7 +217,7 @@ def test_days_end_as_usual_after_time_is_set_back() -> None:
 def test_candles_continue_after_time_is_set_back() -> None:
     summary, year = TradeSummary(), 365 * 86_400
     for cause, second in enumerate((*range(year, year + CANDLES_KEPT[1]), 5, 6, 6)):
-        summary.add([PublicTrade(cause, 1, second * SECOND, 100, 1, None, UNITS)])
+        summary.add([public_trade(cause=cause, time=second * SECOND, price=100, quantity=1)])
     assert [(candle.start // SECOND, candle.trades) for candle in summary.candles[1][:3]] == [(5, 1), (6, 2), (year, 1)]
     assert len(summary.candles[1]) == CANDLES_KEPT[1]
 

@@ -2,12 +2,10 @@
 
 from copy import deepcopy
 
-from exchange.records.trading.operator_commands import PhaseSet
-from exchange.records.trading.order_entry import ReplaceOrder, Side
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
 from tests.exchange.market_data.market import STREAM, Market
-from tests.kit.records import UNITS, instrument_set, participant_set, refuse
-from tests.kit.symbol_partition import LIMIT
+from tests.kit.records import instrument_set, participant_set, phase_set, refuse, replace_order
 
 
 def open_market(**keys: object) -> Market:
@@ -23,7 +21,9 @@ def test_refused_replace_lowers_and_then_removes_the_level() -> None:
     market.publish()
     changes = []
     for price in (10_000, 10_100):
-        terms = ReplaceOrder(1, 9, b"", "R", "", position, "ALFA", None, Side.SELL, LIMIT, None, 10, price, UNITS)
+        terms = replace_order(
+            "R", orig_cl_ord_id="", order_position=position, side=Side.SELL, quantity=10, price=price, msg_seq_num=9
+        )
         market.put(STREAM, refuse(terms))
         changes += market.changes()
     assert changes == [("CHANGE", "SELL", 10_000, 10, 1), ("DELETE", "SELL", 10_000, 0, 0)]
@@ -43,12 +43,12 @@ def test_new_reference_price_changes_no_statistic() -> None:
 
 def test_extended_auction_keeps_its_phase_its_book_and_its_indication() -> None:
     market = open_market(volatility_auction_s=60)
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     for side in (Side.BUY, Side.SELL):
         market.order(side, 5, 100)
     market.put("clock", None)
     market.publish()
-    market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.CONTINUOUS))
     market.put("clock", None)
     assert market.changes() == []
     instrument = market.state.instruments["ALFA"]

@@ -20,9 +20,7 @@ from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
-    KillSwitchSet,
 )
-from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes
 from exchange.records.trading.phases import TradingPhase, ZoneOffsets
 from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.market_data.market import STREAM, Market
@@ -30,8 +28,18 @@ from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.matching.random_programs import RandomProgram
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, EmptyPartition
+from tests.kit.records import (
+    UNITS,
+    amend,
+    calendar_set,
+    day_end_at,
+    instrument_set,
+    kill_switch_set,
+    mass_cancel,
+    new_order,
+    participant_set,
+)
+from tests.kit.symbol_partition import BUY, GTC, IOC, SELL, EmptyPartition
 from tests.laws.programs import program
 from tests.soak import soak_after
 
@@ -107,7 +115,7 @@ def test_orders_that_never_rest_are_not_published(market: Market) -> None:
 def test_heartbeat_between_the_trades_of_an_order_does_not_end_its_event(market: Market) -> None:
     market.order(SELL, 10, 100)
     market.order(SELL, 10, 101)
-    order = NewOrder(1, 9, b"", "B", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 20, 101), UNITS)
+    order = new_order("B", BUY, quantity=20, price=101, msg_seq_num=9)
     accepted, first, second = (payload for _, payload in EmptyPartition.put_bytes(market, STREAM, encode(order)))
     market.decode("tape", accepted)
     market.decode("tape", first)
@@ -119,7 +127,7 @@ def test_mass_cancel_is_one_event(market: Market) -> None:
     market.order(BUY, 10, 99)
     market.order(SELL, 10, 101)
     market.publish()
-    market.put(STREAM, MassCancel(1, 9, b"", "M", 7, None, None, False, ("sym-1",)))
+    market.put(STREAM, mass_cancel("M", msg_seq_num=9))
     first, second, end = market.unread
     assert (first.ends_event, second.ends_event, type(end)) == (False, False, MarketHeartbeat)
 
@@ -128,7 +136,7 @@ def test_kill_switch_is_one_event(market: Market) -> None:
     market.order(BUY, 10, 99)
     market.order(SELL, 10, 101)
     market.publish()
-    market.put("operator", KillSwitchSet(KillScope.VENUE, "", True, "jane", ""))
+    market.put("operator", kill_switch_set(KillScope.VENUE))
     first, second, end = market.unread
     assert (first.ends_event, second.ends_event, type(end)) == (False, False, MarketHeartbeat)
     assert market.changes() == [("DELETE", "BUY", 99, 0, 0), ("DELETE", "SELL", 101, 0, 0)]
@@ -188,12 +196,16 @@ def test_statistics_and_candles_summarize_trades(market: Market) -> None:
     market.time_offset += 2 * SECOND
     trade(market, 4, 101)
     summary = market.publish()["ALFA"].instrument.summary
-    assert summary.statistics == Candle(1_750_000_000_000_004_000, 100, 104, 98, 101, 10, 4)
+    assert summary.statistics == Candle(
+        start=1_750_000_000_000_004_000, open=100, high=104, low=98, close=101, volume=10, trades=4
+    )
     assert summary.candles[1] == [
-        Candle(1_750_000_000 * SECOND, 100, 104, 98, 98, 6, 3),
-        Candle(1_750_000_002 * SECOND, 101, 101, 101, 101, 4, 1),
+        Candle(start=1_750_000_000 * SECOND, open=100, high=104, low=98, close=98, volume=6, trades=3),
+        Candle(start=1_750_000_002 * SECOND, open=101, high=101, low=101, close=101, volume=4, trades=1),
     ]
-    assert summary.candles[60] == [Candle(1_749_999_960 * SECOND, 100, 104, 98, 101, 10, 4)]
+    assert summary.candles[60] == [
+        Candle(start=1_749_999_960 * SECOND, open=100, high=104, low=98, close=101, volume=10, trades=4)
+    ]
 
 
 def test_trade_history_is_bounded(market: Market) -> None:
@@ -256,7 +268,7 @@ def test_history_stays_exact_across_changes_of_units(market: Market) -> None:
     market.put("refdata", instrument_set("ALFA", (25, 3, 10, 0), 100))
     market.put("operator", InstrumentResumed("ALFA", "", ""))
     for side in (BUY, SELL):  # 20 at 10.025
-        order = NewOrder(1, 1, b"", f"U{side}", OrderAttributes(None, "ALFA", side, LIMIT, DAY, 2, 401), UNITS)
+        order = new_order(f"U{side}", side, quantity=2, price=401)
         market.put(STREAM, amend(order, units=(25, 3, 10, 0)))
     restored = MarketDataDecoder("sym-1")
     restored.restore(decode_snapshot(encode_snapshot(market.decoder.snapshot())))

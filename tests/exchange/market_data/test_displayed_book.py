@@ -7,6 +7,7 @@ import random
 from typing import Any
 
 import pytest
+from msgspec.structs import asdict
 
 from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.codec import encode
@@ -14,18 +15,13 @@ from exchange.records.trading.clock import MatcherHeartbeat
 from exchange.records.trading.market_data import MarketDataRecord
 from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
-    AmendTrade,
     InstrumentHalted,
     InstrumentResumed,
-    PhaseSet,
 )
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    NewOrder,
     OrderAttributes,
     OrderOptions,
     OrderType,
-    ReplaceOrder,
     SelfTradeMode,
     Side,
     TimeInForce,
@@ -36,7 +32,17 @@ from exchange.records.trading.trade_tape import Trade
 from tests.exchange.market_data.market import Market
 from tests.exchange.market_data.subscriber import book_of
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    amend_trade,
+    cancel_order,
+    instrument_set,
+    new_order,
+    order_attributes,
+    participant_set,
+    phase_set,
+    replace_order,
+)
 
 pytestmark = pytest.mark.long
 
@@ -79,25 +85,42 @@ class RandomMarket(Market):
             self.time_offset += SECOND
             return self.put("clock", None)
         if kind < 0.07 or (kind < 0.12 and instrument.phase is not TradingPhase.CONTINUOUS):
-            phases = [PhaseSet("ALFA", phase, 0, "jane", "") for phase in sorted(OPERATOR_PHASES)]
+            phases = [phase_set(phase) for phase in sorted(OPERATOR_PHASES)]
             halts = [InstrumentHalted("ALFA", "jane", ""), *[InstrumentResumed("ALFA", "jane", "")] * 2]
             return self.put("operator", choice.choice([*phases, *halts]))
         if kind < 0.14 and self.trades:
             trade = choice.choice(self.trades[-20:])
-            return self.put("operator", AmendTrade(trade.cause, trade.number, None, choice.choice("01"), "jane", ""))
-        head = 1, self.next_position, b"", f"C{self.next_position}"
+            return self.put(
+                "operator", amend_trade(trade.cause, trade_number=trade.number, quantity=choice.choice("01"))
+            )
+        cl_ord_id = f"C{self.next_position}"
         if kind > 0.4 or not live:
             participant = choice.choice(("ACME", "BOLT"))
-            return self.put(f"orders/{participant}/{participant}-1", NewOrder(*head, self._draw_order(), UNITS))
+            request = new_order(cl_ord_id, **asdict(self._draw_order()), msg_seq_num=self.next_position)
+            return self.put(f"orders/{participant}/{participant}-1", request)
         order, new = choice.choice(live), self._draw_order()
         old, stream = order.attributes, f"orders/{order.participant}/{order.session}"
         if kind < 0.22:
-            return self.put(stream, CancelOrder(*head, order.cl_ord_id, None, "ALFA", old.side))
-        terms = (choice.choice((None, None, new.time_in_force)), new.quantity, choice.choice((old.price, new.price)))
+            return self.put(
+                stream,
+                cancel_order(cl_ord_id, orig_cl_ord_id=order.cl_ord_id, side=old.side, msg_seq_num=self.next_position),
+            )
+        time_in_force = choice.choice((None, None, new.time_in_force))
+        price = choice.choice((old.price, new.price))
         options = choice.choice((None, new.options))
         return self.put(
             stream,
-            ReplaceOrder(*head, order.cl_ord_id, None, "ALFA", None, old.side, old.order_type, *terms, UNITS, options),
+            replace_order(
+                cl_ord_id,
+                orig_cl_ord_id=order.cl_ord_id,
+                side=old.side,
+                quantity=new.quantity,
+                price=price,
+                order_type=old.order_type,
+                time_in_force=time_in_force,
+                options=options,
+                msg_seq_num=self.next_position,
+            ),
         )
 
     def _draw_order(self) -> OrderAttributes:
@@ -118,15 +141,13 @@ class RandomMarket(Market):
         )
         price = choice.randint(96, 104) if is_limit or order_type is OrderType.STOP_LIMIT else None
         side = choice.choice((Side.BUY, Side.SELL))
-        return OrderAttributes(
-            None,
-            "ALFA",
+        return order_attributes(
             side,
-            order_type,
-            time_in_force,
-            quantity,
-            price,
-            None if options == OrderOptions() else options,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            options=None if options == OrderOptions() else options,
         )
 
 

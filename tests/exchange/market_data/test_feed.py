@@ -10,7 +10,6 @@ from exchange.market_data.updates import apply_records
 from exchange.records.codec import encode
 from exchange.records.trading.market_data import (
     BookChanged,
-    InstrumentDefined,
     InstrumentRedefined,
     MarketHeartbeat,
     PhaseChanged,
@@ -18,23 +17,24 @@ from exchange.records.trading.market_data import (
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.runtime.times import MonotonicNs
-from exchange.streams.api import ReadGapError, ReadRun
+from exchange.streams.api import ReadGapError
+from tests.kit.records import book_changed, instrument_defined, read_run
 
 SECOND = 10**9
-CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
-NICKELS = InstrumentDefined("ALFA", (5, 2, 1, 0), 100, None, "ALFA", "USD")
+CENTS = instrument_defined("ALFA", max_order_qty=100)
+NICKELS = instrument_defined("ALFA", units=(5, 2, 1, 0), max_order_qty=100)
 
 
 def test_changes_in_the_old_units_are_published_before_the_new_units_apply() -> None:
     state = MarketState("sym-1")
-    apply_records(state, [CENTS, BookChanged("ALFA", 1, 1, ((Side.BUY, 990, 5, 1),), None, True)])
+    apply_records(state, [CENTS, book_changed("ALFA", cause=1, time=1, levels=((Side.BUY, 990, 5, 1),))])
     reader = _PartitionReader(state, 0)
     records = [
-        BookChanged("ALFA", 2, 2, ((Side.BUY, 990, 0, 0),), None, True),
+        book_changed("ALFA", cause=2, time=2, levels=((Side.BUY, 990, 0, 0),)),
         InstrumentRedefined(NICKELS, 2, 2, TradingPhase.CONTINUOUS),
-        BookChanged("ALFA", 3, 3, ((Side.BUY, 198, 5, 1),), None, True),
+        book_changed("ALFA", cause=3, time=3, levels=((Side.BUY, 198, 5, 1),)),
     ]
-    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [*map(encode, records)]))
+    reader.on_records(read_run("market-data", [*map(encode, records)]))
     published = []
     while reader.has_events:
         update = reader.apply_events()["ALFA"]
@@ -78,7 +78,7 @@ async def test_staleness_survives_a_wrong_clock(
     def subscribe(partition: str, reader: _PartitionReader, *_: object, **__: object) -> None:
         reader.on_subscribed({})
         reader.on_records(
-            ReadRun("market-data", 0, 0, 0, written_s * SECOND, [encode(MarketHeartbeat(1_000 * SECOND))])
+            read_run("market-data", [encode(MarketHeartbeat(1_000 * SECOND))], sequencing_time=written_s * SECOND)
         )
         reader.on_level(1)
 
@@ -95,19 +95,19 @@ async def test_staleness_survives_a_wrong_clock(
 def read_before_a_crash() -> _PartitionReader:
     """Return a reader that has had three records, of which the partition has then lost the last two."""
     reader = _PartitionReader(MarketState("sym-1"), 0)
-    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [*map(encode, (CENTS, bid(1), bid(2)))]))
+    reader.on_records(read_run("market-data", [*map(encode, (CENTS, bid(1), bid(2)))]))
     reader.on_level(3)
     assert reader.on_truncated(1) == 1
     return reader
 
 
 def bid(second: int) -> BookChanged:
-    return BookChanged("ALFA", second, second * SECOND, ((Side.BUY, 990, second, 1),), None, True)
+    return book_changed("ALFA", cause=second, time=second * SECOND, levels=((Side.BUY, 990, second, 1),))
 
 
 def test_records_that_the_decoder_writes_again_after_a_crash_are_applied_once() -> None:
     reader = read_before_a_crash()
-    reader.on_records(ReadRun("market-data", 1, 1, 0, 0, [*map(encode, (bid(1), bid(2), bid(3)))]))
+    reader.on_records(read_run("market-data", [*map(encode, (bid(1), bid(2), bid(3)))], position=1, first=1))
     reader.on_level(4)
     instrument = reader.state.instruments["ALFA"]
     assert (instrument.sequence, instrument.bids.levels[990].quantity) == (3, 3)
@@ -115,16 +115,18 @@ def test_records_that_the_decoder_writes_again_after_a_crash_are_applied_once() 
 
 def test_repeated_record_that_is_later_than_the_last_heartbeat_is_no_new_event() -> None:
     reader, lost = _PartitionReader(MarketState("sym-1"), 0), [*map(encode, (bid(2), MarketHeartbeat(SECOND)))]
-    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [encode(CENTS), *lost]))
+    reader.on_records(read_run("market-data", [encode(CENTS), *lost]))
     reader.on_level(3)
     reader.on_truncated(1)
-    reader.on_records(ReadRun("market-data", 1, 1, 0, 0, lost))
+    reader.on_records(read_run("market-data", lost, position=1, first=1))
     assert reader.state.instruments["ALFA"].sequence == 1
 
 
 def test_new_events_in_place_of_published_records_end_the_feed() -> None:
     with pytest.raises(ReadGapError, match="sym-1 market-data: records that were published have been lost"):
-        read_before_a_crash().on_records(ReadRun("market-data", 1, 1, 0, 0, [encode(MarketHeartbeat(9 * SECOND))]))
+        read_before_a_crash().on_records(
+            read_run("market-data", [encode(MarketHeartbeat(9 * SECOND))], position=1, first=1)
+        )
 
 
 @pytest.mark.parametrize("state_s", [0, 1_000], ids=["new", "stopped for a year"])
@@ -133,7 +135,7 @@ def test_heartbeat_that_waits_to_be_applied_does_not_age_the_state(
 ) -> None:
     monkeypatch.setattr("exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
     reader, written = _PartitionReader(MarketState("sym-1", time=state_s * SECOND), 0), 365 * 86_400 * SECOND
-    reader.on_records(ReadRun("market-data", 0, 0, 0, written, [encode(MarketHeartbeat(written))]))
+    reader.on_records(read_run("market-data", [encode(MarketHeartbeat(written))], sequencing_time=written))
     assert reader.measure_age_ns(written + SECOND, MonotonicNs(SECOND)) == SECOND
     reader.apply_events()
     assert reader.measure_age_ns(written + SECOND, MonotonicNs(SECOND)) == SECOND
@@ -143,7 +145,9 @@ def test_partition_without_a_heartbeat_is_as_old_as_its_first_record(monkeypatch
     monkeypatch.setattr("exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
     reader, ages = _PartitionReader(MarketState("sym-1"), 0), []
     for position, written in enumerate((1_000 * SECOND, 1_006 * SECOND)):
-        reader.on_records(ReadRun("market-data", position, position, 0, written, [encode(CENTS)]))
+        reader.on_records(
+            read_run("market-data", [encode(CENTS)], position=position, first=position, sequencing_time=written)
+        )
         reader.apply_events()
         ages.append(reader.measure_age_ns(written, MonotonicNs(0)))
     assert ages == [0, 6 * SECOND]

@@ -4,7 +4,6 @@ import pytest
 
 from exchange.market_data.decoder import MarketDataDecoder
 from exchange.records.codec import encode
-from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
@@ -12,7 +11,7 @@ from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.rules import LATEST_RULES
 from exchange.records.trading.trade_tape import InstrumentStateChanged
 from tests.exchange.market_data.market import Market
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import instrument_set, participant_set, records_lost
 
 
 def open_market(rules: int = LATEST_RULES, **keys: object) -> Market:
@@ -64,7 +63,9 @@ def test_a_snapshot_between_a_halt_and_its_outcome_keeps_the_reason() -> None:
     parts = {part.name: part.encode() for part in market.decoder.snapshot()}
     market.decoder = MarketDataDecoder("sym-1")
     market.decoder.restore(parts)
-    halted = InstrumentStateChanged(market.next_position, 0, market.now, "ALFA", TradingPhase.HALTED)
+    halted = InstrumentStateChanged(
+        cause=market.next_position, ordinal=0, transact_time=market.now, symbol="ALFA", phase=TradingPhase.HALTED
+    )
     market.unread += market.decode("tape", encode(halted))
     assert read_reason(market) == "news pending"
 
@@ -74,7 +75,7 @@ def test_automatic_stops_have_reasons() -> None:
     for side, price in ((Side.SELL, 1000), (Side.SELL, 1100), (Side.BUY, 1000), (Side.BUY, 1100)):
         market.order(side, 1, price)
     assert read_reason(market) == "An order would have traded outside the price band"
-    market.put("operator", RecordsLost("jane", "internal", 1, 0, 99))
+    market.put("operator", records_lost(first=1, next_id=99, who="jane", why="internal"))
     assert read_reason(market) == "The venue has lost data, and has canceled all orders"
     market.put("refdata", instrument_set("ALFA", cash_settled=True, closes_at="2020-01-01T00:00:00Z"))
     assert read_reason(market) == "The contract has closed"

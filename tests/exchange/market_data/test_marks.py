@@ -8,8 +8,7 @@ from exchange.market_data.decoder import MarketDataDecoder
 from exchange.market_data.state import restore_state
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.market_data import MarkChanged
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.operator_commands import InstrumentResumed
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
@@ -17,8 +16,15 @@ from exchange.records.trading.trade_tape import Trade
 from exchange.runtime.times import SECOND_NS
 from tests.exchange.market_data.market import Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import UNITS, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, GTC, LIMIT, SELL
+from tests.kit.records import (
+    UNITS,
+    amend_trade,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+)
+from tests.kit.symbol_partition import BUY, GTC, SELL
 
 ABSURD = 500_000_000
 
@@ -37,13 +43,20 @@ class Venue(Market):
     def trade(self, lots: int, price: int, buyer: str = "BOLT") -> Any:
         """Enter both orders, each from its own session and account, and return the last tape record."""
         for name, side in (("ACME", SELL), (buyer, BUY)):
-            attributes = OrderAttributes(f"account-{side}", "ALFA", side, LIMIT, GTC, lots, price)
-            order = NewOrder(1, 1, b"", f"C{self.next_position}", attributes, self.matcher.instruments["ALFA"].units)
+            order = new_order(
+                f"C{self.next_position}",
+                side,
+                quantity=lots,
+                price=price,
+                time_in_force=GTC,
+                account=f"account-{side}",
+                units=self.matcher.instruments["ALFA"].units,
+            )
             tape = self.put(f"orders/{name}/{name}-{side}", order)
         return tape[-1]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None) -> None:
-        self.put("operator", AmendTrade(trade.cause, trade.number, price, quantity, "jane", ""))
+        self.put("operator", amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity))
 
     def wait(self, seconds: int) -> None:
         self.time_offset += seconds * SECOND_NS
@@ -82,9 +95,9 @@ def test_self_trades_do_not_count_even_in_an_auction() -> None:
     assert venue.read_mark() is None
     venue.trade(1, 700)
     venue.trade(1_000, ABSURD, "ACME")
-    venue.put("operator", PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "jane", ""))
+    venue.put("operator", phase_set(TradingPhase.CLOSING_AUCTION))
     venue.trade(1_000, ABSURD, "ACME")
-    uncrossed, *_ = venue.put("operator", PhaseSet("ALFA", TradingPhase.CLOSED, 0, "jane", ""))
+    uncrossed, *_ = venue.put("operator", phase_set(TradingPhase.CLOSED))
     assert (uncrossed.is_auction, venue.read_mark()) == (True, "7.00")
     for trade in (first, uncrossed):
         venue.amend(trade, "9")

@@ -12,12 +12,12 @@ from exchange.records.codec import encode
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.bands import BandRejects
 from exchange.records.trading.market_data import BandChanged
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import Rules
-from exchange.records.trading.scripts import COUNTERPARTY, FillOrder
+from exchange.records.trading.scripts import COUNTERPARTY
 from exchange.records.trading.scripts import STREAM as SCRIPTS
 from exchange.records.trading.trade_tape import OrderAccepted, OrderRejected, decode_tape
 from tests.exchange.market_data.market import Market
@@ -25,8 +25,19 @@ from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, at
 from tests.exchange.matching.oracle import SECOND, SlowMatcher
 from tests.exchange.matching.random_programs import RandomProgram
 from tests.kit.decoders import decode_snapshot, encode_snapshot
-from tests.kit.records import calendar_set, day_end_at, instrument_set, participant_set, rules_set
-from tests.kit.symbol_partition import GTC, LIMIT
+from tests.kit.records import (
+    amend_trade,
+    bust_trade,
+    calendar_set,
+    day_end_at,
+    fill_order,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+    rules_set,
+)
+from tests.kit.symbol_partition import GTC
 from tests.soak import soak_after
 
 _PRICE_REJECTS = RejectReason.PRICE_OUTSIDE_BAND, RejectReason.PRICE_ABOVE_MAXIMUM
@@ -37,8 +48,17 @@ def probe(market: Market, symbol: str, side: Side, price: int) -> RejectReason |
     matcher, now = Matcher("sym-1"), market.now - 1_000
     matcher.restore(decode_snapshot(encode_snapshot(market.matcher.snapshot())))
     matcher.apply(market.next_position, "refdata", 0, now, now, encode(participant_set("PROBE")))
-    attributes = OrderAttributes(None, symbol, side, LIMIT, GTC, 1, price)
-    order = encode(NewOrder(1, 1, b"", "P", attributes, matcher.instruments[symbol].units))
+    order = encode(
+        new_order(
+            "P",
+            side,
+            quantity=1,
+            price=price,
+            symbol=symbol,
+            time_in_force=GTC,
+            units=matcher.instruments[symbol].units,
+        )
+    )
     outputs = matcher.apply(market.next_position + 1, "orders/PROBE/P", 0, now, now, order)
     records = [decode_tape(payload) for _, payload in outputs]
     response = next(it for it in records if isinstance(it, OrderAccepted | OrderRejected))
@@ -96,7 +116,7 @@ def trade(market: Market, price: int) -> int:
 
 
 def set_phase(market: Market, phase: TradingPhase, duration_s: int = 0) -> None:
-    market.put("operator", PhaseSet("ALFA", phase, duration_s, "ana", ""))
+    market.put("operator", phase_set(phase, duration_s=duration_s, who="ana"))
 
 
 def wait(market: Market, seconds: int) -> None:
@@ -111,11 +131,11 @@ def test_band_follows_trades_corrections_and_busts() -> None:
     assert read_band(market) == (9_500, 10_500, "OUTSIDE")
     second = trade(market, 10_399)
     assert read_band(market) == (9_880, 10_918, "OUTSIDE")
-    market.put("operator", AmendTrade(second, 1, "102", None, "ana", ""))
+    market.put("operator", amend_trade(second, price="102", who="ana"))
     assert read_band(market) == (9_690, 10_710, "OUTSIDE")
-    market.put("operator", AmendTrade(first, 1, None, "0", "ana", ""))
+    market.put("operator", bust_trade(first, who="ana"))
     assert read_band(market) == (9_690, 10_710, "OUTSIDE")
-    market.put("operator", AmendTrade(second, 1, None, "0", "ana", ""))
+    market.put("operator", bust_trade(second, who="ana"))
     assert read_band(market) == (8_000, 12_000, "THROUGH")
 
 
@@ -186,7 +206,7 @@ def test_fill_of_a_sandbox_does_not_move_the_band() -> None:
     trade(market, 10_000)
     market.put("refdata", participant_set(COUNTERPARTY))
     position = market.order(Side.BUY, 1, 9_600)
-    market.put(SCRIPTS, FillOrder("ACME", position, b"", None, 1, 9_600))
+    market.put(SCRIPTS, fill_order("ACME", order_position=position, quantity=1, price=9_600))
     assert read(market).summary.trades[-1].price == 9_600
     assert read_band(market) == (9_500, 10_500, "OUTSIDE")
 

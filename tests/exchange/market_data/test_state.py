@@ -12,12 +12,11 @@ from exchange.market_data.state import (
     snapshot_state,
 )
 from exchange.matching.order_book import MAX_RUN_LENGTH
-from exchange.records.trading.market_data import InstrumentDefined
-from tests.kit.records import UNITS
+from tests.kit.records import instrument_defined
 
 
 def test_deep_book_stays_sorted_in_short_runs_across_snapshots() -> None:
-    definition = InstrumentDefined("ALFA", UNITS, 1_000, None, "ALFA", "USD", None)
+    definition = instrument_defined("ALFA")
     state = MarketState("sym-1", {"ALFA": InstrumentState("sym-1", definition)})
     choice, expected = Random(1), set[int]()
     for orders in (1, 0, 1, 0):

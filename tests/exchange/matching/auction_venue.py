@@ -1,15 +1,9 @@
 """A matcher with one instrument and a schedule, whose tape is read as short texts."""
 
-from collections.abc import Sequence
 from typing import Any
 
-from exchange.records.trading.operator_commands import PhaseSet
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
-    ReplaceOrder,
     Side,
 )
 from exchange.records.trading.phases import UTC, Schedule, TradingPhase
@@ -24,7 +18,16 @@ from exchange.records.trading.trade_tape import (
     RequestRejected,
     Trade,
 )
-from tests.kit.records import UNITS, calendar_set, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    calendar_set,
+    cancel_order,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+    replace_order,
+)
 from tests.kit.symbol_partition import DAY, EmptyPartition, time_of
 
 HOUR = 3600
@@ -57,28 +60,42 @@ class Venue(EmptyPartition):
     ) -> list[str]:
         order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
         options = OrderOptions(**terms) if terms else None
-        fields: Sequence[Any] = None, "ALFA", side, order_type, time_in_force, quantity, price, options
-        return self.send(stream_of(name), NewOrder(1, 1, b"", name, OrderAttributes(*fields), UNITS))
+        return self.send(
+            stream_of(name),
+            new_order(
+                name,
+                side,
+                quantity=quantity,
+                price=price,
+                order_type=order_type,
+                time_in_force=time_in_force,
+                options=options,
+            ),
+        )
 
     def cancel(self, name: str, side: int) -> list[str]:
-        return self.send(stream_of(name), CancelOrder(1, 1, b"", f"{name}-", name, None, "ALFA", side))
+        return self.send(stream_of(name), cancel_order(f"{name}-", orig_cl_ord_id=name, side=side))
 
     def replace(
         self, name: str, side: int, order_type: int, time_in_force: int, quantity: int, price: int | None, **terms: Any
     ) -> list[str]:
-        fields: Sequence[Any] = (
-            side,
-            order_type,
-            time_in_force,
-            quantity,
-            price,
-            UNITS,
-            OrderOptions(**terms) if terms else None,
+        options = OrderOptions(**terms) if terms else None
+        return self.send(
+            stream_of(name),
+            replace_order(
+                f"{name}+",
+                orig_cl_ord_id=name,
+                side=side,
+                quantity=quantity,
+                price=price,
+                order_type=order_type,
+                time_in_force=time_in_force,
+                options=options,
+            ),
         )
-        return self.send(stream_of(name), ReplaceOrder(1, 1, b"", f"{name}+", name, None, "ALFA", None, *fields))
 
     def set_phase(self, name: str, duration_s: int = 0, symbol: str | None = "ALFA") -> list[str]:
-        return self.send("operator", PhaseSet(symbol, TradingPhase[name], duration_s, "ana", ""))
+        return self.send("operator", phase_set(TradingPhase[name], symbol=symbol, duration_s=duration_s, who="ana"))
 
     def set_time(self, hours: float) -> None:
         self.time_offset = at(hours) - time_of(self.next_position)

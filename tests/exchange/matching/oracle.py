@@ -622,9 +622,26 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             Fraction(command.price) / Fraction(listing.tick),
             Fraction(command.quantity) / Fraction(listing.lot),
         )
-        attributes = OrderAttributes(command.account, command.symbol, command.side, 2, 3, int(lots), int(price))
+        attributes = OrderAttributes(
+            command.account,
+            command.symbol,
+            command.side,
+            order_type=2,
+            time_in_force=3,
+            quantity=int(lots),
+            price=int(price),
+        )
         cl_ord_id = f"CLOSE-OUT-{listing.partition}-{self.position}"
-        return self.draft_order(NewOrder(0, 0, b"", cl_ord_id, attributes, listing.units))
+        return self.draft_order(
+            NewOrder(
+                sequence_index=0,
+                msg_seq_num=0,
+                route=b"",
+                cl_ord_id=cl_ord_id,
+                attributes=attributes,
+                units=listing.units,
+            )
+        )
 
     def validate_close_out(self, command: CloseOut) -> Iterator[RejectReason]:
         """Check a command whose price and quantity are whole ticks and lots."""
@@ -872,8 +889,16 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         is_known = participant in self.used and self.is_duplicate(participant, request.cl_ord_id)
         if is_order and poss_dup.poss_resend and self.find_order(participant, request.cl_ord_id, None) is not None:
             order = getattr(request, "attributes", request)
-            lookup = (request.cl_ord_id, None, order.symbol, order.side)
-            query = StatusRequest(request.sequence_index, request.msg_seq_num, request.route, None, *lookup)
+            query = StatusRequest(
+                request.sequence_index,
+                request.msg_seq_num,
+                request.route,
+                request_id=None,
+                cl_ord_id=request.cl_ord_id,
+                order_position=None,
+                symbol=order.symbol,
+                side=order.side,
+            )
             return [self.report_status(participant, session, query)]
         is_admission_reject = getattr(request, "reject_reason", None) in ADMISSION_REJECTS
         if is_admission_reject or participant not in self.used or is_known or self.is_late(participant, request):
@@ -1051,10 +1076,16 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def report_connection_state(self, participant: str, session: str) -> ConnectionStateReported:
         latest = self.latest(participant, session)
+        canceled_for, good_till_cancel = self.canceled_for.get((participant, session), (0, False))
         return ConnectionStateReported(
-            *self.head(), participant, session, b"",
-            latest.record.fencing_token if latest else 0, *self.canceled_for.get((participant, session), (0, False)),
-        )  # fmt: skip
+            *self.head(),
+            participant,
+            session,
+            route=b"",
+            fencing_token=latest.record.fencing_token if latest else 0,
+            canceled_for=canceled_for,
+            good_till_cancel=good_till_cancel,
+        )
 
     # Reject reasons, in the order of precedence given in docs/reference/rules.md
 

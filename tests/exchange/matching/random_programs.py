@@ -14,42 +14,31 @@ from msgspec import structs
 from exchange.record_text import price_text, time_text
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
-from exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
+from exchange.records.trading.credit import BlockOrders, RecallBudget
 from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
 from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
-    AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
-    KillSwitchSet,
-    PhaseSet,
     ResetBudgets,
     SessionReset,
 )
 from exchange.records.trading.order_entry import (
     NO_ORDER,
-    CancelOrder,
     DisconnectCompleted,
     GatewayAlive,
-    InvalidCancel,
-    InvalidOrder,
-    InvalidReplace,
     MassCancel,
+    MassScope,
     MassStatusRequest,
     NewOrder,
-    OrderAttributes,
     OrderOptions,
-    PossDupRequest,
-    RefusedReplace,
     ReplaceOrder,
     Request,
     ScopedStatusRequest,
     SelfTradeMode,
-    SessionConnected,
     SessionDisconnected,
-    StatusRequest,
     gateway_stream,
     order_stream,
 )
@@ -81,11 +70,27 @@ from tests.kit.records import (
     UNITS,
     account_set,
     amend,
+    amend_trade,
+    bust_trade,
     calendar_set,
+    cancel_order,
     day_end_at,
+    grant_budget,
     instrument_set,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
+    kill_switch_set,
     new_order,
     participant_set,
+    phase_set,
+    poss_dup_request,
+    refuse,
+    replace_order,
+    revoke_budget,
+    session_connected,
+    status_request,
+    without_terms,
 )
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, MARKET, SELL, SEQ_INDEX
 
@@ -111,7 +116,7 @@ RESUME: Step = 0, "operator", InstrumentResumed("ALFA", "jane", "")
 
 
 def phase_step(phase: TradingPhase, duration_s: int = 0) -> Step:
-    return 0, "operator", PhaseSet("ALFA", phase, duration_s, "jane", "")
+    return 0, "operator", phase_set(phase, duration_s=duration_s)
 
 
 class RandomProgram:
@@ -210,7 +215,8 @@ class RandomProgram:
         if self.slow.instruments["ALFA"].phase != TradingPhase.CONTINUOUS and self.one_in(12):
             return self.leave_phase()
         if self.slow.kill_switches and self.one_in(8):
-            return 0, "operator", KillSwitchSet(*self.choice.choice(self.slow.kill_switches), False, "jane", "")
+            scope, name = self.choice.choice(self.slow.kill_switches)
+            return 0, "operator", kill_switch_set(scope, name, active=False)
         if self.slow.is_in_safe_mode and self.one_in(12):
             return 0, "refdata", SafeModeSet(False)
         if self.planned and not self.one_in(4):
@@ -227,6 +233,11 @@ class RandomProgram:
 
     def one_in(self, number: int) -> bool:
         return self.choice.randrange(number) == 0
+
+    @property
+    def sequence_numbers(self) -> dict[str, int]:
+        """The keywords that give a request the current position as its MsgSeqNum."""
+        return {"sequence_index": SEQ_INDEX, "msg_seq_num": self.position}
 
     def request_step(self, session: str, request: Any) -> Step:
         if isinstance(request, NewOrder | ReplaceOrder):
@@ -283,10 +294,20 @@ class RandomProgram:
         elif quantity > 0 and self.one_in(100):
             options = structs.replace(options, min_qty=self.choice.choice((1, quantity + 1)))
         account = self.choice.choice((None, "HOUSE"))
-        terms = order_type, time_in_force, quantity, price, None if options == NO_TERMS else options
-        attributes = OrderAttributes(account, symbol, side, *terms)
         return self.request_step(
-            session, NewOrder(SEQ_INDEX, self.position, b"", self.cl_ord_id(session), attributes, UNITS)
+            session,
+            new_order(
+                self.cl_ord_id(session),
+                side,
+                quantity=quantity,
+                price=price,
+                symbol=symbol,
+                order_type=order_type,
+                time_in_force=time_in_force,
+                account=account,
+                options=None if options == NO_TERMS else options,
+                **self.sequence_numbers,
+            ),
         )
 
     def uses(self, feature: str) -> bool:
@@ -402,11 +423,21 @@ class RandomProgram:
         return session, order, (cl_ord_id, *self.pick_order_ids(session, order)), (symbol, side)
 
     def cancel(self) -> Step:
-        session, _, ids, instrument = self.target()
-        return self.request_step(session, CancelOrder(SEQ_INDEX, self.position, b"", *ids, *instrument))
+        session, _, (cl_ord_id, orig_cl_ord_id, order_position), (symbol, side) = self.target()
+        return self.request_step(
+            session,
+            cancel_order(
+                cl_ord_id,
+                orig_cl_ord_id=orig_cl_ord_id,
+                order_position=order_position,
+                symbol=symbol,
+                side=side,
+                **self.sequence_numbers,
+            ),
+        )
 
     def replace(self) -> Step:
-        session, order, ids, (symbol, side) = self.target()
+        session, order, (cl_ord_id, orig_cl_ord_id, order_position), (symbol, side) = self.target()
         traded, quantity, price = (0, 9, 100) if order is None else (order.cum_qty, order.quantity, order.price)
         totals = (traded - 1, traded, traded + 1, quantity - 1, quantity, quantity + 1, self.choice.randrange(1, 20))
         total = None if self.one_in(5) else max(1, self.choice.choice(totals))
@@ -430,27 +461,43 @@ class RandomProgram:
             total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
         return self.request_step(
             session,
-            ReplaceOrder(
-                SEQ_INDEX, self.position, b"", *ids, symbol, account, side, order_type, time_in_force, total, new_price,
-                UNITS, options,
+            replace_order(
+                cl_ord_id,
+                orig_cl_ord_id=orig_cl_ord_id,
+                order_position=order_position,
+                symbol=symbol,
+                side=side,
+                quantity=total,
+                price=new_price,
+                order_type=order_type,
+                time_in_force=time_in_force,
+                account=account,
+                options=options,
+                **self.sequence_numbers,
             ),
-        )  # fmt: skip
+        )
 
     def refuse_replace(self) -> Step:
         """Return a replace that the gateway has not passed on, with its terms or without."""
         _, stream, terms = self.replace()
-        ids = terms.cl_ord_id, terms.orig_cl_ord_id, terms.order_position
         reason = self.choice.choice((*GATEWAY_REFUSALS, RejectReason.NOT_ENTITLED))
-        fields = SEQ_INDEX, self.position, terms.route, *ids, terms.symbol, terms.side, reason, ""
         if reason == RejectReason.NOT_ENTITLED or self.one_in(8):
-            return 0, stream, InvalidReplace(*fields)
-        return 0, stream, RefusedReplace(*fields, terms)
+            return 0, stream, without_terms(refuse(terms, reason))
+        return 0, stream, refuse(terms, reason)
 
     def request_status(self) -> Step:
-        session, _, (_, cl_ord_id, order_position), instrument = self.target()
+        session, _, (_, cl_ord_id, order_position), (symbol, side) = self.target()
         request_id = self.choice.choice((None, "Q1"))
         return self.request_step(
-            session, StatusRequest(SEQ_INDEX, self.position, b"", request_id, cl_ord_id, order_position, *instrument)
+            session,
+            status_request(
+                cl_ord_id,
+                request_id=request_id,
+                order_position=order_position,
+                symbol=symbol,
+                side=side,
+                **self.sequence_numbers,
+            ),
         )
 
     def request_scoped_status(self) -> Step:
@@ -466,11 +513,34 @@ class RandomProgram:
         reject_reason = self.choice.choice(
             (RejectReason.PRICE_OFF_TICK, RejectReason.PRICE_OFF_TICK, RejectReason.THROTTLED)
         )
-        rejected = (self.choice.choice(("?", "ALFA")), BUY, reject_reason, "Price(44) 1.005")
+        symbol, detail = self.choice.choice(("?", "ALFA")), "Price(44) 1.005"
         requests = (
-            InvalidOrder(SEQ_INDEX, self.position, b"", cl_ord_id, None, *rejected, b"38=1\x0144=1.005\x01"),
-            InvalidCancel(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
-            InvalidReplace(SEQ_INDEX, self.position, b"", cl_ord_id, orig_cl_ord_id, order_position, *rejected),
+            invalid_order(
+                cl_ord_id,
+                reject_reason,
+                detail=detail,
+                symbol=symbol,
+                amounts=b"38=1\x0144=1.005\x01",
+                **self.sequence_numbers,
+            ),
+            invalid_cancel(
+                cl_ord_id,
+                reject_reason,
+                orig_cl_ord_id=orig_cl_ord_id,
+                detail=detail,
+                order_position=order_position,
+                symbol=symbol,
+                **self.sequence_numbers,
+            ),
+            invalid_replace(
+                cl_ord_id,
+                reject_reason,
+                orig_cl_ord_id=orig_cl_ord_id,
+                detail=detail,
+                order_position=order_position,
+                symbol=symbol,
+                **self.sequence_numbers,
+            ),
         )
         return self.request_step(session, self.choice.choice(requests))
 
@@ -488,21 +558,37 @@ class RandomProgram:
             ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
         orig_sending_time = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
         poss_resend, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
-        return 0, stream, PossDupRequest(orig_sending_time, sent_at, stale_after, poss_resend, request)
+        return (
+            0,
+            stream,
+            poss_dup_request(
+                request,
+                orig_sending_time=orig_sending_time,
+                sending_time=sent_at,
+                stale_after=stale_after,
+                poss_resend=poss_resend,
+            ),
+        )
 
     def send_mass_request(self) -> Step:
         session = self.choice.choice(SESSIONS)
         make = self.choice.choice((MassCancel, MassStatusRequest))
         symbol = self.choice.choice((None, "ALFA", "ALFA", "BETA", "NONE"))
         rejections = (RejectReason.UNKNOWN_SYMBOL, RejectReason.UNSUPPORTED_SCOPE)
-        rejected = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
-        return self.request_step(
-            session,
-            make(
-                SEQ_INDEX, self.position, b"", self.cl_ord_id(session), 7 if symbol is None else 1, symbol,
-                self.choice.choice((None, None, None, BUY, *SELLS)), self.one_in(3), ("sym-1", "sym-2"), *rejected,
-            ),
-        )  # fmt: skip
+        reject_reason, detail = (self.choice.choice(rejections), "why") if self.one_in(6) else (None, "")
+        request = make(
+            **self.sequence_numbers,
+            route=b"",
+            request_id=self.cl_ord_id(session),
+            scope=MassScope.ALL if symbol is None else MassScope.SYMBOL,
+            symbol=symbol,
+            side=self.choice.choice((None, None, None, BUY, *SELLS)),
+            whole_participant=self.one_in(3),
+            targets=("sym-1", "sym-2"),
+            reject_reason=reject_reason,
+            detail=detail,
+        )
+        return self.request_step(session, request)
 
     def connect_or_disconnect(self) -> Step:
         """Return a connection record, gateway heartbeat, gateway restart or new epoch, in any order."""
@@ -522,10 +608,15 @@ class RandomProgram:
         if draw < 10:
             return self.request_step(session, DisconnectCompleted(SEQ_INDEX, self.position, near, self.one_in(2)))
         self.fencing_token += not self.one_in(10)
-        connected = SessionConnected(
-            SEQ_INDEX, self.position, self.fencing_token, gateway, max(1, self.instance_id - self.one_in(8)),
-            not self.one_in(5), self.choice.choice((0, 1, 4)), self.one_in(3),
-        )  # fmt: skip
+        connected = session_connected(
+            fencing_token=self.fencing_token,
+            gateway=gateway,
+            instance_id=max(1, self.instance_id - self.one_in(8)),
+            cancels=not self.one_in(5),
+            grace_ticks=self.choice.choice((0, 1, 4)),
+            good_till_cancel=self.one_in(3),
+            **self.sequence_numbers,
+        )
         return self.request_step(session, connected)
 
     # The venue
@@ -547,13 +638,13 @@ class RandomProgram:
         symbol = self.choice.choice(("ALFA",) * 6 + (None, None, "BETA", "NONE"))
         phase = self.choice.choice(OPERATOR_PHASES)
         duration_s = self.choice.choice((0, 1, 3600)) if phase.is_auction else 0
-        return 0, "operator", PhaseSet(symbol, phase, duration_s, "jane", "")
+        return 0, "operator", phase_set(phase, symbol=symbol, duration_s=duration_s)
 
     def leave_phase(self) -> Step:
         """Return an input that is likely to end ALFA's auction or closed phase."""
         if (self.slow.instruments["ALFA"].ends_at or self.slow.schedule) and not self.one_in(3):
             return self.tick_at_deadline()
-        return 0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")
+        return 0, "operator", phase_set(TradingPhase.CONTINUOUS)
 
     def set_schedule(self) -> Step:
         """Set a schedule with a holiday and a clock change in the next days, and a close that may be the day end."""
@@ -584,7 +675,7 @@ class RandomProgram:
         if self.one_in(15):
             return 0, "refdata", LimitSet("remembered_trades", self.choice.choice((1, 3, 20, 1000)))
         if not self.slow.trades or self.one_in(10):
-            return 0, "operator", AmendTrade(self.choice.randrange(self.position), 1, None, "0", "jane", "")
+            return 0, "operator", bust_trade(self.choice.randrange(self.position))
         trade = self.choice.choice(self.slow.trades[-self.choice.choice((3, 25)) :])
         tick, tick_decimals, lot, lot_decimals = trade.record.units
         half = Decimal("0.5")
@@ -594,7 +685,8 @@ class RandomProgram:
         lots = self.choice.choice((None, None, None, 0, 0, 1, trade.lots // 2, trade.lots, trade.lots + 1, half))
         price = None if ticks is None else f"{Decimal(ticks * tick).scaleb(-tick_decimals):f}"
         quantity = None if lots is None else f"{Decimal(lots * lot).scaleb(-lot_decimals):f}"
-        return 0, "operator", AmendTrade(*trade.key, price, quantity, "jane", "")
+        cause, number = trade.key
+        return 0, "operator", amend_trade(cause, trade_number=number, price=price, quantity=quantity)
 
     def draw_credit_check(self) -> bool:
         return bool(self.steps[self.change_budget]) and not self.one_in(8 if self.max_prices else 4)
@@ -633,36 +725,47 @@ class RandomProgram:
         if amount < 0 and self.position % 4 == 0:
             return 0, "credit", BlockOrders(account, "sym-1", request, "the ledger account is overdrawn")
         if amount < 0:
-            return 0, "credit", RevokeBudget(account, asset, "sym-1", request, str(-amount))
+            return 0, "credit", revoke_budget(account, amount=str(-amount), asset=asset, request=request)
         is_short = self.is_short_of_cash or self.one_in(2)
-        fields = "sym-1", request, str(amount) if amount else 0, SCALES[asset], is_short, is_short and self.one_in(20)
-        return 0, "credit", GrantBudget(account, asset, *fields)
+        return (
+            0,
+            "credit",
+            grant_budget(
+                account,
+                amount=str(amount) if amount else 0,
+                asset=asset,
+                scale=SCALES[asset],
+                request=request,
+                is_short=is_short,
+                is_frozen=is_short and self.one_in(20),
+            ),
+        )
 
     def plan_auction(self) -> Step:
         """Start an auction in which the price may rise beyond the funds of a market buy."""
         price, lots = self.price(SELL), self.choice.randrange(1, 9)
-        buy = new_order(SEQ_INDEX, self.position, f"B{self.position}", None, "ALFA", BUY, MARKET, DAY, lots, None)
-        sell = new_order(SEQ_INDEX, self.position, f"S{self.position}", None, "ALFA", SELL, LIMIT, DAY, 9, price + 2)
+        buy = new_order(f"B{self.position}", BUY, quantity=lots, order_type=MARKET, **self.sequence_numbers)
+        sell = new_order(f"S{self.position}", SELL, quantity=9, price=price + 2, **self.sequence_numbers)
         amount = str(price * lots * EXACT // self.choice.choice((50, 100)))
         self.planned = [
             self.request_step("BOLT-1", buy),
-            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", self.position + 1, amount, SCALES["USD"], True)),
+            (0, "credit", grant_budget("BOLT", amount=amount, request=self.position + 1, is_short=True)),
             (0, "credit", RecallBudget("BOLT", "USD", "sym-1", self.position)),
             self.request_step("CRUX-1", sell),
-            (0, "operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")),
+            (0, "operator", phase_set(TradingPhase.CONTINUOUS)),
         ]
-        return 0, "operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", "")
+        return 0, "operator", phase_set(TradingPhase.REOPENING_AUCTION)
 
     def plan_stop(self) -> Step:
         """Trigger a stop buy in a book that may be dearer than its budget covers."""
         price, lots, position = min(self.price(SELL), 1_000) + 3, self.choice.randrange(1, 9), self.position
         options = OrderOptions(stop_price=price)
-        stop = new_order(SEQ_INDEX, position, f"T{position}", None, "ALFA", BUY, STOP, DAY, lots, None, options)
+        stop = new_order(f"T{position}", BUY, quantity=lots, order_type=STOP, options=options, **self.sequence_numbers)
         sells = [
-            new_order(SEQ_INDEX, position, f"S{position}-{at}", None, "ALFA", SELL, LIMIT, DAY, quantity, at)
+            new_order(f"S{position}-{at}", SELL, quantity=quantity, price=at, **self.sequence_numbers)
             for quantity, at in ((3, price), (9, price + 2))
         ]
-        buy = new_order(SEQ_INDEX, position, f"B{position}", None, "ALFA", BUY, LIMIT, IOC, 9, price)
+        buy = new_order(f"B{position}", BUY, quantity=9, price=price, time_in_force=IOC, **self.sequence_numbers)
         amount = str(price * lots * EXACT // 50)
         band = {"price_band_bps": 100, "reference_ticks": price - 1, "volatility_auction_s": 2}
         fresh_book: list[Step] = [
@@ -674,7 +777,7 @@ class RandomProgram:
         self.planned = [
             *(fresh_book if not self.max_prices and self.one_in(2) else ()),
             self.request_step("BOLT-1", stop),
-            (0, "credit", GrantBudget("BOLT", "USD", "sym-1", position + 1, amount, SCALES["USD"], True)),
+            (0, "credit", grant_budget("BOLT", amount=amount, request=position + 1, is_short=True)),
             (0, "credit", RecallBudget("BOLT", "USD", "sym-1", position)),
             *(self.request_step("CRUX-1", order) for order in (*sells, buy)),
         ]
@@ -694,10 +797,21 @@ class RandomProgram:
     def plan_capped_order(self) -> Step:
         """Let a buy wait that is within `max_notional` only because it closes a position, and lower the position."""
         position, is_stop = self.position, self.one_in(2)
-        kind = (STOP, DAY, 9, None, OrderOptions(stop_price=10)) if is_stop else (MARKET, AT_THE_CLOSE, 9, None)
-        buy = new_order(SEQ_INDEX, position, f"T{position}", None, "ALFA", BUY, *kind)
+        if is_stop:
+            buy = new_order(
+                f"T{position}",
+                BUY,
+                quantity=9,
+                order_type=STOP,
+                options=OrderOptions(stop_price=10),
+                **self.sequence_numbers,
+            )
+        else:
+            buy = new_order(
+                f"T{position}", BUY, quantity=9, order_type=MARKET, time_in_force=AT_THE_CLOSE, **self.sequence_numbers
+            )
         trigger = [
-            new_order(SEQ_INDEX, position, f"X{position}-{side}", None, "ALFA", side, LIMIT, DAY, 1, 10)
+            new_order(f"X{position}-{side}", side, quantity=1, price=10, **self.sequence_numbers)
             for side in (SELL, BUY)
         ]
 
@@ -713,7 +827,7 @@ class RandomProgram:
             self.request_step("BOLT-1", buy),
             owe(self.choice.randrange(6)),
             *(self.request_step("CRUX-1", order) for order in trigger),
-            (0, "operator", PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "jane", "")),
+            (0, "operator", phase_set(TradingPhase.CLOSING_AUCTION)),
         ]
         return 0, "refdata", participant_set("BOLT", max_notional="0.9")
 
@@ -723,13 +837,15 @@ class RandomProgram:
         lot_cost = int((Fraction(self.max_prices["ALFA"]) - Fraction(price, 100)) * EXACT)
 
         def order(name: str, side: int, order_type: int, limit: int | None) -> NewOrder:
-            return new_order(SEQ_INDEX, position, f"{name}{position}", None, "ALFA", side, order_type, DAY, 9, limit)
+            return new_order(
+                f"{name}{position}", side, quantity=9, price=limit, order_type=order_type, **self.sequence_numbers
+            )
 
         def grant(account: str, amount: int) -> Step:
-            return 0, "credit", GrantBudget(account, "USD", "sym-1", position + 9, str(amount), SCALES["USD"], True)
+            return 0, "credit", grant_budget(account, amount=str(amount), request=position + 9, is_short=True)
 
         endings = (
-            [(0, "credit", RevokeBudget("ACME", "USD", "sym-1", position, str(100 * EXACT))), grant("ACME", 1)],
+            [(0, "credit", revoke_budget("ACME", amount=str(100 * EXACT), request=position)), grant("ACME", 1)],
             [(0, "refdata", participant_set("ACME", credit_check=is_checked)) for is_checked in (False, True)],
         )
         self.planned = [
@@ -761,8 +877,20 @@ class RandomProgram:
         """Return a GTC order of CRUX in ALFA, which is a stop-limit order if it has a stop price."""
         order_type, options = (STOP_LIMIT, OrderOptions(stop_price=stop_price)) if stop_price else (LIMIT, None)
         cl_ord_id = f"P{self.position}-{side}-{lots}-{price}-{stop_price}"
-        terms = side, order_type, GTC, lots, price, options
-        return 0, order_stream("CRUX", "CRUX-1"), new_order(SEQ_INDEX, self.position, cl_ord_id, None, "ALFA", *terms)
+        return (
+            0,
+            order_stream("CRUX", "CRUX-1"),
+            new_order(
+                cl_ord_id,
+                side,
+                quantity=lots,
+                price=price,
+                order_type=order_type,
+                time_in_force=GTC,
+                options=options,
+                **self.sequence_numbers,
+            ),
+        )
 
     def plan_extension(self) -> Step:
         """Cross an auction's book at an extreme price, and end the auction in one of the ways that there are."""
@@ -842,11 +970,14 @@ class RandomProgram:
         _, stream, order = self.limit_order(BUY, 9, 100)
 
         def replace(name: str, total: int) -> ReplaceOrder:
-            ids = f"{name}{self.position}", order.cl_ord_id, None
-            return ReplaceOrder(SEQ_INDEX, self.position, b"", *ids, "ALFA", None, BUY, LIMIT, None, total, None, UNITS)
+            return replace_order(
+                f"{name}{self.position}", orig_cl_ord_id=order.cl_ord_id, quantity=total, **self.sequence_numbers
+            )
 
-        grant = GrantBudget("CRUX", "USD", "sym-1", self.position + 20, str(10 * EXACT), SCALES["USD"])
-        stale = PossDupRequest(0, self.now, SECOND, False, replace("S", self.choice.choice((1, 5))))
+        grant = grant_budget("CRUX", amount=str(10 * EXACT), request=self.position + 20)
+        stale = poss_dup_request(
+            replace("S", self.choice.choice((1, 5))), orig_sending_time=0, sending_time=self.now, stale_after=SECOND
+        )
         steps = [
             (0, "refdata", participant_set("CRUX", credit_check=True)),
             (0, stream, order),
@@ -912,7 +1043,11 @@ class RandomProgram:
             known = [cl_ord_id for cl_ord_id, _ in self.slow.used["ACME"].all()[-60:]]
             ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
             ids = self.choice.sample(ids, 8)
-            return 0, "moved-orders", ClOrdIdsMoved(symbol, "sym-2", "ACME", tuple(ids[:5]), tuple(ids[5:]))
+            return (
+                0,
+                "moved-orders",
+                ClOrdIdsMoved(symbol, source="sym-2", participant="ACME", orders=tuple(ids[:5]), others=tuple(ids[5:])),
+            )
         if draw == 5 and self.has_closings and self.one_in(3):
             return 0, "refdata", (ResultAnnounced, PaymentHeld)[self.position % 2](symbol, "0.5", self.now + SECOND)
         if draw == 6 and symbol in self.slow.announced:
@@ -929,7 +1064,8 @@ class RandomProgram:
     def set_kill_switch(self) -> Step:
         session = self.choice.choice(SESSIONS)
         switches = (KillScope.SESSION, session), (KillScope.PARTICIPANT, session.split("-")[0]), (KillScope.VENUE, "")
-        return 0, "operator", KillSwitchSet(*self.choice.choice(switches), not self.one_in(6), "jane", "")
+        scope, name = self.choice.choice(switches)
+        return 0, "operator", kill_switch_set(scope, name, active=not self.one_in(6))
 
     def set_calendar(self) -> Step:
         """Change the day end, to a zone whose clocks change by an hour at, or shortly before, a coming day end."""

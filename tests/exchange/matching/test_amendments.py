@@ -6,13 +6,19 @@ import pytest
 
 from exchange.decoding import trade_window
 from exchange.partitioners.user_partitioner import split_amendment
-from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
+from exchange.records.trading.order_entry import OrderOptions, OrderType
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade
-from tests.kit.records import UNITS, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, SymbolPartition
+from tests.kit.records import (
+    UNITS,
+    amend_trade,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+)
+from tests.kit.symbol_partition import BUY, IOC, MARKET, SELL, SymbolPartition
 
 
 class Partition(SymbolPartition):
@@ -32,10 +38,10 @@ class Partition(SymbolPartition):
     def cross_market_orders(self) -> list[int]:
         """Halt ALFA and reopen it with two market orders, which trade at the reference price. Return the prices."""
         self.halt()
-        self.put("operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+        self.put("operator", phase_set(TradingPhase.REOPENING_AUCTION))
         for session, side in (("ACME-1", BUY), ("BOLT-1", SELL)):
             self.order(session, f"M{self.next_position}", side, 1, None, order_type=MARKET)
-        tape = self.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
+        tape = self.put("operator", phase_set(TradingPhase.CONTINUOUS))
         return [record.price for record in tape if isinstance(record, Trade)]
 
     def set_band(self, basis_points: int) -> None:
@@ -48,12 +54,16 @@ class Partition(SymbolPartition):
 
     def sell_stop(self, stop_price: int) -> Any:
         options = OrderOptions(stop_price=stop_price)
-        attributes = OrderAttributes(None, "ALFA", SELL, OrderType.STOP, DAY, 1, None, options)
-        return self.put("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", f"T{self.next_position}", attributes, UNITS))[0]
+        return self.put(
+            "orders/CRUX/CRUX-1",
+            new_order(f"T{self.next_position}", SELL, quantity=1, order_type=OrderType.STOP, options=options),
+        )[0]
 
     def amend(self, trade: Trade, price: str | None = None, quantity: str | None = None, number: int = 1) -> Any:
         self.restart()
-        (record,) = self.put("operator", AmendTrade(trade.cause, number, price, quantity, "jane", "error"))
+        (record,) = self.put(
+            "operator", amend_trade(trade.cause, trade_number=number, price=price, quantity=quantity, why="error")
+        )
         self.restart()
         return record
 
@@ -123,10 +133,10 @@ def test_self_trade_is_amended_on_both_sides() -> None:
 
 def test_auction_trade_is_busted_buyer_first() -> None:
     partition = Partition()
-    partition.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    partition.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     partition.order("BOLT-1", "S", SELL, 4, 100)
     partition.order("ACME-1", "B", BUY, 10, 100)
-    trade = partition.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))[0]
+    trade = partition.put("operator", phase_set(TradingPhase.CONTINUOUS))[0]
     reports = split_amendment(partition.bust(trade))
     assert [(it.cl_ord_id, it.ref_ordinal, it.liquidity.name, it.ord_status.name) for it in reports] == [
         ("B", 0, "AUCTION", "NEW"),
@@ -283,7 +293,7 @@ def test_corrected_quantity_is_converted_to_lots() -> None:
 def test_band_returns_to_the_trade_that_ended_a_halt() -> None:
     partition = Partition()
     partition.set_band(500)
-    partition.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    partition.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     partition.order("ACME-1", "A", BUY, 1, 100)
     partition.order("BOLT-1", "B", SELL, 1, 100)
     partition.halt()

@@ -3,12 +3,12 @@
 import pytest
 from msgspec import structs
 
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, describe, scheduled_venue
-from tests.kit.records import UNITS, calendar_set, instrument_set
+from tests.kit.records import UNITS, bust_trade, calendar_set, instrument_set, phase_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, SELL, SymbolPartition
 
 OPENING, CLOSE = TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE
@@ -75,7 +75,7 @@ def test_auction_ends_at_its_time_limit_and_cancels_orders_for_another_auction()
 
 def test_indication_follows_replaces_cancels_and_the_reference_price() -> None:
     partition = SymbolPartition()
-    partition.put("operator", PhaseSet(None, TradingPhase.REOPENING_AUCTION, 0, "ana", ""))
+    partition.put("operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol=None, who="ana"))
     assert partition.tick() == []
     partition.order("ACME-1", "A", BUY, 5, 110)
     partition.order("BOLT-1", "B", SELL, 4, 100)
@@ -137,7 +137,7 @@ def test_indication_is_published_again_after_a_bust_and_in_the_next_auction() ->
     venue.order("A", BUY, 1, 105)
     venue.order("b", SELL, 1, 100)
     assert venue.tick_at(1) == ["indicated 1@103 none 0"]
-    venue.send("operator", AmendTrade(cause, 1, None, "0", "ana", ""))
+    venue.send("operator", bust_trade(cause, who="ana"))
     assert venue.tick_at(2) == ["indicated 1@101 none 0"]
     venue.set_phase("REOPENING_AUCTION")
     assert venue.tick_at(3) == ["indicated 1@101 none 0"]

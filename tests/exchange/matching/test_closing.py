@@ -8,8 +8,7 @@ from exchange.matching.matcher import Matcher
 from exchange.record_text import time_text
 from exchange.records.platform import venue_time
 from exchange.records.platform.venue_time import ClockAccepted
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from exchange.records.trading.phases import UTC, Schedule, TradingPhase
 from exchange.records.trading.reference_data import (
     InstrumentDelisted,
@@ -22,8 +21,15 @@ from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from exchange.records.trading.terms import Terms
 from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.market_data.market import Market
-from tests.kit.records import UNITS, calendar_set, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL, time_of
+from tests.kit.records import (
+    bust_trade,
+    calendar_set,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+)
+from tests.kit.symbol_partition import BUY, LIMIT, MARKET, SELL, time_of
 
 CLOSE = time_of(0) + 60 * SECOND_NS
 """2025-06-15 15:07:40 UTC."""
@@ -49,9 +55,16 @@ class Contract(Market):
         return self.apply("refdata", instrument_set("ALFA", cash_settled=True, **keys))
 
     def send(self, side: int, price: int | None, lots: int = 5) -> list[str]:
-        attributes = OrderAttributes(None, "ALFA", side, LIMIT if price else MARKET, DAY, lots, price)
+        order = new_order(
+            f"C{self.next_position}",
+            side,
+            quantity=lots,
+            price=price,
+            order_type=LIMIT if price else MARKET,
+            msg_seq_num=self.next_position,
+        )
         stream = "orders/ACME/ACME-1" if side == BUY else "orders/BOLT/BOLT-1"
-        return self.apply(stream, NewOrder(1, self.next_position, b"", f"C{self.next_position}", attributes, UNITS))
+        return self.apply(stream, order)
 
     def tick(self) -> list[Any]:
         return self.put("clock", None)
@@ -110,7 +123,7 @@ def test_order_does_not_overtake_the_closing_time(restarts: bool) -> None:
 @pytest.mark.parametrize("phase", [TradingPhase.REOPENING_AUCTION, TradingPhase.CLOSING_AUCTION])
 def test_auction_that_is_overdue_at_the_closing_time_has_no_uncross(phase: TradingPhase) -> None:
     contract = Contract()
-    contract.put("operator", PhaseSet("ALFA", phase, 30, "ada", ""))
+    contract.put("operator", phase_set(phase, duration_s=30, who="ada"))
     contract.send(BUY, None)
     contract.send(SELL, 40)
     assert contract.tick_at(CLOSE + DAY_NS) == [CANCELED, CANCELED, "CLOSED"]
@@ -126,15 +139,30 @@ def test_no_volatility_auction_starts_that_the_closing_time_would_cut_short() ->
 
 def test_neither_the_schedule_nor_a_command_reopens_a_closed_contract() -> None:
     contract = Contract()
-    contract.put("refdata", calendar_set(schedule=Schedule(None, 3_600, None, 72_000, UTC, tuple(range(7)), ())))
+    contract.put(
+        "refdata",
+        calendar_set(
+            schedule=Schedule(
+                opening_auction=None,
+                continuous=3_600,
+                closing_auction=None,
+                close=72_000,
+                zone=UTC,
+                weekdays=tuple(range(7)),
+                holidays=(),
+            )
+        ),
+    )
     contract.put("operator", InstrumentHalted("ALFA", "ada", ""))
     contract.set_time(CLOSE)
     rejected = [f"{REACHED}; to reopen it, first postpone or remove closes_at"]
     assert contract.apply("operator", RESUME) == rejected
     assert contract.tick_at(CLOSE + 1) == ["CLOSED"]
     assert contract.tick_at(CLOSE + DAY_NS // 4) + contract.tick_at(CLOSE + DAY_NS) == []
-    assert contract.apply("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "ada", "")) == rejected
-    assert contract.apply("operator", PhaseSet(None, TradingPhase.CONTINUOUS, 0, "ada", ""))[0].startswith("NOTHING")
+    assert contract.apply("operator", phase_set(TradingPhase.OPENING_AUCTION, who="ada")) == rejected
+    assert contract.apply("operator", phase_set(TradingPhase.CONTINUOUS, symbol=None, who="ada"))[0].startswith(
+        "NOTHING"
+    )
     assert contract.apply("operator", InstrumentHalted("ALFA", "ada", "")) == ["HALTED"]  # as a move needs
     assert contract.send(BUY, 40) == [REACHED]
 
@@ -249,7 +277,7 @@ def test_open_interest_is_published_at_a_tick_if_it_has_changed() -> None:
     contract.restart()
     assert (describe(contract.tick()), contract.read_public()[2]) == (["OpenInterestCounted"], "7")
     assert contract.tick() == []
-    contract.put("operator", AmendTrade(first, 1, None, "0", "ada", ""))
+    contract.put("operator", bust_trade(first, who="ada"))
     contract.tick()
     assert contract.read_public()[2] == "4"
 

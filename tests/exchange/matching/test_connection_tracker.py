@@ -12,8 +12,6 @@ from exchange.records.trading.order_entry import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     GatewayAlive,
-    OrderAttributes,
-    SessionConnected,
     SessionDisconnected,
 )
 from exchange.records.trading.reference_data import LimitSet
@@ -23,8 +21,8 @@ from exchange.records.trading.trade_tape import (
     InputRejected,
     OrderCanceled,
 )
-from tests.kit.records import UNITS
-from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SEQ_INDEX, SymbolPartition, time_of
+from tests.kit.records import UNITS, order_attributes, session_connected
+from tests.kit.symbol_partition import BUY, GTC, SEQ_INDEX, SymbolPartition, time_of
 
 GRACE = 3
 
@@ -46,7 +44,15 @@ class ConnectedPartition(SymbolPartition):
         self, fencing_token: int, instance_id: int = 1, cancels: bool = True, good_till_cancel: bool = False
     ) -> list[Any]:
         return self.send(
-            SessionConnected(SEQ_INDEX, 4, fencing_token, "gateway-1", instance_id, cancels, GRACE, good_till_cancel)
+            session_connected(
+                fencing_token=fencing_token,
+                instance_id=instance_id,
+                cancels=cancels,
+                grace_ticks=GRACE,
+                good_till_cancel=good_till_cancel,
+                sequence_index=SEQ_INDEX,
+                msg_seq_num=4,
+            )
         )
 
     def disconnect(self, fencing_token: int = 1, cancels: bool = True) -> list[Any]:
@@ -68,16 +74,49 @@ class ConnectedPartition(SymbolPartition):
 
 def test_day_orders_are_canceled_and_reported_after_the_grace_period() -> None:
     partition = ConnectedPartition()
-    report = ConnectionStateReported(9, 0, time_of(9), "ACME", "ACME-1", b"", 1, 0, False)
+    report = ConnectionStateReported(
+        cause=9,
+        ordinal=0,
+        transact_time=time_of(9),
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        fencing_token=1,
+        canceled_for=0,
+        good_till_cancel=False,
+    )
     assert partition.disconnect() == [report]
     assert [partition.tick() for _ in range(GRACE)] == [[]] * GRACE
     assert partition.tick() == [
         OrderCanceled(
-            13, 0, time_of(13), "ACME", "ACME-1", b"", 6, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
-            UNITS, 0, 0, 0, None, CancelReason.CANCEL_ON_DISCONNECT,
+            cause=13,
+            ordinal=0,
+            transact_time=time_of(13),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=6,
+            cl_ord_id="A1",
+            attributes=order_attributes(BUY, quantity=10, price=990),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=0,
+            notional=0,
+            requester=None,
+            reason=CancelReason.CANCEL_ON_DISCONNECT,
         ),
-        ConnectionStateReported(13, 1, time_of(13), "ACME", "ACME-1", b"", 1, 1, False),
-    ]  # fmt: skip
+        ConnectionStateReported(
+            cause=13,
+            ordinal=1,
+            transact_time=time_of(13),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            fencing_token=1,
+            canceled_for=1,
+            good_till_cancel=False,
+        ),
+    ]
     assert partition.live() == ["A2", "A3"]
     assert partition.ticks_until_canceled() is None
 
@@ -183,7 +222,13 @@ def test_completing_an_evicted_disconnect_cancels_nothing() -> None:
 def test_malformed_gateway_heartbeat_is_rejected() -> None:
     partition = SymbolPartition()
     (rejected,) = partition.put("gateways/gateway-1", (int(Kind.GATEWAY_ALIVE), -1))
-    assert rejected == InputRejected(5, 0, time_of(5), "gateways/gateway-1", "not a valid record for this stream")
+    assert rejected == InputRejected(
+        cause=5,
+        ordinal=0,
+        transact_time=time_of(5),
+        stream="gateways/gateway-1",
+        detail="not a valid record for this stream",
+    )
 
 
 def test_logon_that_a_replaced_gateway_instance_sequences_late_is_disconnected() -> None:

@@ -6,18 +6,22 @@ from fractions import Fraction
 import pytest
 
 from exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.order_entry import (
-    MassCancel,
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
-    SessionConnected,
     SessionDisconnected,
 )
 from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
-from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
+from tests.kit.records import (
+    day_end_at,
+    instrument_set,
+    kill_switch_set,
+    mass_cancel,
+    new_order,
+    participant_set,
+    session_connected,
+)
 from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, CreditPartition, exact, outcomes, shortfall
 
 
@@ -68,8 +72,17 @@ def test_self_trade_spends_both_budgets() -> None:
 def test_immediate_orders_spend_only_their_fills(time_in_force: int, min_qty: int, left: int) -> None:
     market = CreditPartition()
     market.order("ACME-1", "A", SELL, 4, 1000)
-    attributes = OrderAttributes(None, "ALFA", BUY, 2, time_in_force, 10, 1000, OrderOptions(min_qty))
-    assert outcomes(market.put(ORDERS, NewOrder(1, 1, b"", "B", attributes, UNITS)))[-1] == "OrderCanceled"
+    assert (
+        outcomes(
+            market.put(
+                ORDERS,
+                new_order(
+                    "B", BUY, quantity=10, price=1000, time_in_force=time_in_force, options=OrderOptions(min_qty)
+                ),
+            )
+        )[-1]
+        == "OrderCanceled"
+    )
     assert market.budget() == (left, 0)
 
 
@@ -83,16 +96,16 @@ def end_day(market: CreditPartition) -> None:
     [
         lambda market: market.cancel("DUNE-1", "B", "A", BUY),
         lambda market: market.cancel_on_behalf(market.next_position - 1),
-        lambda market: market.put(ORDERS, MassCancel(1, 2, b"", "B", 7, None, None, False, ("sym-1",))),
+        lambda market: market.put(ORDERS, mass_cancel("B", msg_seq_num=2)),
         lambda market: market.put(ORDERS, SessionDisconnected(1, 2, 1, True)),
-        lambda market: market.put("operator", KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "jane", "")),
+        lambda market: market.put("operator", kill_switch_set(KillScope.PARTICIPANT, "DUNE")),
         end_day,
     ],
     ids=["cancel", "operator", "mass cancel", "disconnect", "kill switch", "expiry"],
 )
 def test_removed_order_frees_its_reservation(remove: Callable[[CreditPartition], object]) -> None:
     market = CreditPartition()
-    market.put(ORDERS, SessionConnected(1, 1, 1, "gateway-1", 1, True, 0, False))
+    market.put(ORDERS, session_connected(cancels=True))
     market.order("DUNE-1", "A", BUY, 6, 1000)
     assert market.budget() == (10_000, 6000)
     remove(market)
@@ -126,7 +139,7 @@ def test_recall_returns_only_unused_budget() -> None:
     market = CreditPartition()
     market.order("DUNE-1", "A", BUY, 6, 1000)
     market.put("credit", RecallBudget("DUNE", "USD", "sym-1", 77))
-    assert market.reports == [BudgetReturned("DUNE", "USD", exact(4000), exact(6000), 77)]
+    assert market.reports == [BudgetReturned("DUNE", asset="USD", amount=exact(4000), reserved=exact(6000), recall=77)]
     assert market.budget() == (6000, 6000)
 
 
@@ -134,7 +147,7 @@ def test_recall_returns_only_unused_budget() -> None:
 def test_recall_of_an_unknown_budget_gets_a_response(account: str, asset: str) -> None:
     market = CreditPartition()
     market.put("credit", RecallBudget(account, asset, "sym-1", 77))
-    assert market.reports == [BudgetReturned(account, asset, 0, 0, 77)]
+    assert market.reports == [BudgetReturned(account, asset, amount=0, reserved=0, recall=77)]
 
 
 def test_malformed_instruction_is_rejected() -> None:
@@ -146,7 +159,7 @@ def test_tick_reports_each_changed_reservation_once() -> None:
     market.enter("A", BUY, 2, 1000)
     market.enter("B", BUY, 1, 1000)
     market.tick()
-    assert market.reports == [BudgetReturned("DUNE", "USD", 0, exact(3000), 0)]
+    assert market.reports == [BudgetReturned("DUNE", asset="USD", amount=0, reserved=exact(3000), recall=0)]
     market.tick()
     assert market.reports == []
 

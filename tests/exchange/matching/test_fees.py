@@ -6,14 +6,12 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from exchange.records.trading.credit import GrantBudget
 from exchange.records.trading.fees import Fee
-from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.matching.credit_market import CreditMarket
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import amend_trade, bust_trade, grant_budget, instrument_set, participant_set, phase_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, CreditPartition, shortfall
 
 
@@ -57,7 +55,7 @@ def test_fee_is_rounded_towards_zero(market: CreditPartition, price: int, expect
 def test_fills_too_small_for_a_fee_pay_it_together(market: CreditPartition) -> None:
     trades = [cross(market, 1, 400)[-1] for _ in range(5)]  # each costs the taker 0.4 cents
     assert fees(trades) == [(0, 0), (0, 0), (0, 1), (0, 0), (0, 1)]
-    bust = market.put("operator", AmendTrade(trades[2].cause, 1, None, "0", "jane", ""))
+    bust = market.put("operator", bust_trade(trades[2].cause))
     assert fees(bust) == [(0, 1)]
 
 
@@ -84,11 +82,11 @@ def test_small_orders_pay_as_much_as_a_large_one(rules: Rules, cents: int, buyer
 def test_both_sides_of_an_auction_pay_the_fractions() -> None:
     market = CreditPartition()
     market.put("refdata", instrument_set("ALFA", maker_fee="1"))
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     market.order("DUNE-1", "D", BUY, 100, 49)
     for number in range(25):
         market.order("ACME-1", f"A{number}", SELL, 4, 49)
-    assert sum_fees(market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))) == (49, 49)
+    assert sum_fees(market.put("operator", phase_set(TradingPhase.CONTINUOUS))) == (49, 49)
 
 
 @pytest.mark.parametrize(("quantity", "terms"), [(4, {}), (5, {}), (5, {"min_qty": 4}), (99, {"self_trade_id": "x"})])
@@ -123,7 +121,7 @@ def indebted() -> CreditPartition:
     market.put("refdata", instrument_set("ALFA", taker_fee="1"))
     market.order("ACME-1", "A", SELL, 99, 90)
     market.revoke(10_000)
-    market.put("credit", GrantBudget("DUNE", "USD", "sym-1", 99, str(9 * 10**33), 2))
+    market.put("credit", grant_budget("DUNE", amount=str(9 * 10**33), request=99))
     for number in range(3):
         market.grant(90)
         assert fees(market.order("DUNE-1", f"D{number}", BUY, 1, 90)) == [(None, 0)]
@@ -173,7 +171,8 @@ def test_carried_sum_follows_busts_and_corrections(
     market = CreditPartition()
     market.put("refdata", instrument_set("ALFA", taker_fee="1"))
     trades = [cross(market, 4, 49)[-1] for _ in range(2)]
-    market.put("operator", AmendTrade(trades[busted].cause, 1, *terms, "jane", ""))
+    price, quantity = terms
+    market.put("operator", amend_trade(trades[busted].cause, price=price, quantity=quantity))
     assert [fees(cross(market, 4, 49))[0][1] for _ in range(2)] == next_fees
 
 
@@ -182,7 +181,7 @@ def test_later_fees_pay_back_the_fractions_of_busted_fills() -> None:
     market.put("refdata", instrument_set("ALFA", taker_fee="1"))
     trades = [cross(market, 1, 50)[-1] for _ in range(8)]  # each costs half a cent, and every second one reports 1
     for trade in trades[::2]:
-        market.put("operator", AmendTrade(trade.cause, 1, None, "0", "jane", ""))
+        market.put("operator", bust_trade(trade.cause))
     assert [fees(cross(market, 1, price))[0][1] for price in (100, 500, 500)] == [0, 4, 5]
 
 
@@ -223,16 +222,16 @@ def test_each_fill_has_the_rate_that_is_in_force_then(market: CreditPartition) -
 
 def test_both_sides_of_an_auction_pay_their_maker_rate_and_get_no_rebate(market: CreditPartition) -> None:
     market.put("refdata", participant_set("ACME", maker_fees={"*": "0.04"}))
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     cross(market)
-    assert fees(market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))) == [(None, 169)]
+    assert fees(market.put("operator", phase_set(TradingPhase.CONTINUOUS))) == [(None, 169)]
 
 
 def test_correction_has_the_original_rates_and_a_bust_reverses_its_fees(market: CreditPartition) -> None:
     _, trade = cross(market)
     market.put("refdata", instrument_set("ALFA", taker_fee="5"))
-    terms = ("40", None), (None, "50"), (None, "0")
-    amendments = [market.put("operator", AmendTrade(trade.cause, 1, *each, "jane", ""))[0] for each in terms]
+    commands = amend_trade(trade.cause, price="40"), amend_trade(trade.cause, quantity="50"), bust_trade(trade.cause)
+    amendments = [market.put("operator", command)[0] for command in commands]
     assert fees(amendments) == [(-80, 400), (-40, 200), (-40, 200)]
 
 

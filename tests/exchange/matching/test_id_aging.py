@@ -6,11 +6,11 @@ import pytest
 
 from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.order_entry import StatusRequest
+from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
-from tests.kit.records import participant_set
+from tests.kit.records import participant_set, status_request
 from tests.kit.symbol_partition import BUY, GTC, IOC
 
 
@@ -35,7 +35,7 @@ def pass_days(venue: Venue, *days: int) -> None:
 
 
 def look_up(venue: Venue, *names: str) -> list[str]:
-    answers = [venue.put(stream_of(it), StatusRequest(1, 1, b"", None, it, -1, "*", BUY))[0] for it in names]
+    answers = [venue.put(stream_of(it), status_request(it, order_position=NO_ORDER, symbol="*"))[0] for it in names]
     return [(it.reject_reason if hasattr(it, "reject_reason") else it.ord_status).name for it in answers]
 
 
@@ -95,7 +95,9 @@ def test_ids_of_a_moved_instrument_do_not_displace_the_latest_orders() -> None:
     venue = start_aging(Venue(), days=1)
     finish_orders(venue, "HERE", 1)
     old_rejects = tuple(f"R{number}" for number in range(1_000))
-    venue.send("moved-orders", ClOrdIdsMoved("ALFA", "sym-2", "ACME", ("THERE",), old_rejects))
+    venue.send(
+        "moved-orders", ClOrdIdsMoved("ALFA", source="sym-2", participant="ACME", orders=("THERE",), others=old_rejects)
+    )
     pass_days(venue, *range(1, 7))
     assert venue.order("HERE0", BUY, 1, 1) + venue.order("THERE", BUY, 1, 1) == ["DUPLICATE_CL_ORD_ID"] * 2
     finish_orders(venue, "A", 1_000)
@@ -151,5 +153,5 @@ def test_lookup_needs_the_new_rules_and_finds_only_own_orders(rules: Rules, expe
     venue.order("A", BUY, 1, 1, GTC)
     venue.replace("A", BUY, 2, GTC, 2, 1)
     venue.order("REJECTED", BUY, 0, 1)
-    (foreign,) = venue.put(stream_of("bolt"), StatusRequest(1, 1, b"", None, "A", -1, "*", BUY))
+    (foreign,) = venue.put(stream_of("bolt"), status_request("A", order_position=NO_ORDER, symbol="*"))
     assert [*look_up(venue, "A", "A+", "REJECTED"), foreign.reject_reason.name] == expected

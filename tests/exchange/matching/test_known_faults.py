@@ -5,9 +5,8 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
 from exchange.records.trading.reject_reasons import RejectReason
-from tests.kit.records import day_end_at
+from tests.kit.records import day_end_at, invalid_cancel, invalid_order, invalid_replace
 from tests.kit.symbol_partition import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 
 AN_HOUR = 3_600_000_000_000
@@ -40,8 +39,8 @@ def expire(partition: SymbolPartition) -> None:
         lambda partition: partition.replace("ACME-1", "G1", "A1", BUY, 2_000_000, 995),
         lambda partition: partition.status("ACME-2", "A1", BUY),
         lambda partition: partition.order("ACME-2", "A1", BUY, 5, 995),
-        put(InvalidCancel(1, 2, b"", "C1", "A1", None, "ALFA", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
-        put(InvalidReplace(1, 2, b"", "G1", "A1", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")),
+        put(invalid_cancel("C1", RejectReason.UNKNOWN_SYMBOL, orig_cl_ord_id="A1", msg_seq_num=2)),
+        put(invalid_replace("G1", RejectReason.PRICE_OFF_TICK, orig_cl_ord_id="A1", msg_seq_num=2)),
     ],
 )
 def test_rejected_or_status_request_leaves_the_order_unchanged(request_: Action) -> None:
@@ -107,10 +106,12 @@ FIRST_USES: dict[str, Action] = {
     "a replacement": lambda partition: partition.replace("ACME-1", "X1", "OLD", BUY, 5, 980),
     "a rejected replacement": lambda partition: partition.replace("ACME-1", "X1", "ELSE", BUY, 5, 980),
     "a superseded ClOrdID": supersede_id,
-    "an invalid order": put(InvalidOrder(1, 2, b"", "X1", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
-    "an invalid cancel": put(InvalidCancel(1, 2, b"", "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")),
+    "an invalid order": put(invalid_order("X1", RejectReason.UNKNOWN_SYMBOL, symbol="?", msg_seq_num=2)),
+    "an invalid cancel": put(
+        invalid_cancel("X1", RejectReason.UNKNOWN_SYMBOL, orig_cl_ord_id="OLD", symbol="?", msg_seq_num=2)
+    ),
     "an invalid replacement": put(
-        InvalidReplace(1, 2, b"", "X1", "OLD", None, "?", BUY, RejectReason.UNKNOWN_SYMBOL, "")
+        invalid_replace("X1", RejectReason.UNKNOWN_SYMBOL, orig_cl_ord_id="OLD", symbol="?", msg_seq_num=2)
     ),
 }
 

@@ -3,11 +3,11 @@
 from msgspec import structs
 
 from exchange.records.trading.moved_orders import ClOrdIdsMoved
-from exchange.records.trading.order_entry import InvalidOrder, ScopedStatusRequest, StatusRequest
+from exchange.records.trading.order_entry import ScopedStatusRequest
 from exchange.records.trading.reference_data import InstrumentDelisted
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.auction_venue import Venue, stream_of
-from tests.kit.records import instrument_set
+from tests.kit.records import instrument_set, invalid_order, status_request
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, outcomes
 
 
@@ -41,7 +41,7 @@ def test_order_needs_a_listed_instrument_and_its_current_units() -> None:
     venue.send("refdata", instrument_set("ALFA"))
     venue.send("refdata", InstrumentDelisted("ALFA"))
     assert venue.order("B", BUY, 1, 100) == ["INSTRUMENT_DELISTED"]
-    off_tick = InvalidOrder(1, 1, b"", "C", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, "")
+    off_tick = invalid_order("C", RejectReason.PRICE_OFF_TICK)
     assert venue.send(stream_of("C"), off_tick) == ["INSTRUMENT_DELISTED"]
 
 
@@ -55,19 +55,21 @@ def test_fees_have_the_scale_of_the_listing() -> None:
 
 def test_move_takes_the_ids_of_its_instrument_and_those_of_no_known_order() -> None:
     partition = SymbolPartition(remembered_orders=2)
-    partition.put("moved-orders", ClOrdIdsMoved("GAMMA", "sym-2", "ACME", ("G",), ()))
+    partition.put("moved-orders", ClOrdIdsMoved("GAMMA", source="sym-2", participant="ACME", orders=("G",), others=()))
     partition.order("ACME-1", "A", BUY, 1, 100, time_in_force=3)
     partition.order("ACME-1", "B", BUY, 1, 100, time_in_force=3, symbol="BETA")
     partition.cancel("ACME-1", "X", "NONE", BUY)
     assert next(partition.matcher.export_cl_ord_ids("ALFA")) == ClOrdIdsMoved(
-        "ALFA", "sym-1", "ACME", ("G", "A"), ("X",)
+        "ALFA", source="sym-1", participant="ACME", orders=("G", "A"), others=("X",)
     )
 
 
 def test_status_request_for_a_moved_order_says_so_only_to_its_participant() -> None:
     partition = SymbolPartition()
-    partition.put("moved-orders", ClOrdIdsMoved("ALFA", "sym-2", "ACME", ("A",), ("X",)))
-    by_scope = ScopedStatusRequest((), (), StatusRequest(1, 1, b"", "Q", "A", None, "ALFA", BUY))
+    partition.put(
+        "moved-orders", ClOrdIdsMoved("ALFA", source="sym-2", participant="ACME", orders=("A",), others=("X",))
+    )
+    by_scope = ScopedStatusRequest((), (), status_request("A", request_id="Q"))
     responses = [
         partition.status("ACME-1", "A", BUY),
         partition.status("ACME-1", "X", BUY),
@@ -78,7 +80,10 @@ def test_status_request_for_a_moved_order_says_so_only_to_its_participant() -> N
 
 
 def test_malformed_move_and_that_of_an_unknown_participant_are_rejected() -> None:
-    for record in (InstrumentDelisted("ALFA"), ClOrdIdsMoved("ALFA", "sym-2", "ECHO", ("A",), ())):
+    for record in (
+        InstrumentDelisted("ALFA"),
+        ClOrdIdsMoved("ALFA", source="sym-2", participant="ECHO", orders=("A",), others=()),
+    ):
         assert outcomes(SymbolPartition().put("moved-orders", record)) == ["InputRejected"]
 
 

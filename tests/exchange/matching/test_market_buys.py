@@ -3,14 +3,13 @@
 import pytest
 
 from exchange.matching import executor
-from exchange.records.trading.credit import BudgetRequested, GrantBudget
-from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.credit import BudgetRequested
 from exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet
 from exchange.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import grant_budget, instrument_set, participant_set, phase_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, exact, shortfall
 
 
@@ -274,13 +273,13 @@ def test_tick_requests_what_the_orders_lack_at_the_indicative_price(
 def test_request_after_an_extension_counts_what_the_market_buy_has_reserved_for_the_uncross() -> None:
     market = SymbolPartition()  # without restarts, which would add the orders up afresh
     market.put("refdata", instrument_set("ALFA", reference_ticks=1000, price_band_bps=500, volatility_auction_s=60))
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     market.put("refdata", participant_set("ACME", credit_check=True))
-    market.put("credit", GrantBudget("ACME", "USD", "sym-1", market.next_position, exact(10_000), 2))
+    market.put("credit", grant_budget("ACME", amount=exact(10_000), request=market.next_position))
     market.order("ACME-1", "A", BUY, 5, None, order_type=MARKET)
     market.order("CRUX-1", "B", SELL, 5, 1500)
     market.tick()
-    market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))  # 15.00 extends the auction
+    market.put("operator", phase_set(TradingPhase.CONTINUOUS))  # 15.00 extends the auction
     market.order("BOLT-1", "C", BUY, 5, None, order_type=MARKET)
     market.order("CRUX-1", "D", SELL, 5, 2100)
     market.tick()
@@ -291,10 +290,10 @@ def test_request_after_an_extension_counts_what_the_market_buy_has_reserved_for_
 def test_requests_of_an_auction_follow_its_market_buys_from_tick_to_tick() -> None:
     market = SymbolPartition()  # without restarts, which would add the orders up afresh
     market.put("refdata", instrument_set("ALFA", reference_ticks=1000))
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     for name in ("ACME", "BOLT"):
         market.put("refdata", participant_set(name, credit_check=True))
-        market.put("credit", GrantBudget(name, "USD", "sym-1", market.next_position, exact(10_000), 2))
+        market.put("credit", grant_budget(name, amount=exact(10_000), request=market.next_position))
     for session, name, lots in (("ACME-1", "A", 1), ("BOLT-1", "B", 6), ("ACME-1", "C", 7)):
         market.order(session, name, BUY, lots, None, order_type=MARKET)
     market.order("CRUX-1", "D", SELL, 20, 2000)

@@ -1,6 +1,6 @@
 """Mass cancel and mass status requests, and their tape records."""
 
-from exchange.records.trading.order_entry import InvalidOrder, MassCancel, MassStatusRequest, OrderAttributes
+from exchange.records.trading.order_entry import MassCancel, MassStatusRequest
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import (
     CancelReason,
@@ -11,12 +11,10 @@ from exchange.records.trading.trade_tape import (
     OrderRejected,
     Requester,
 )
-from tests.kit.records import UNITS
+from tests.kit.records import UNITS, invalid_order, order_attributes
 from tests.kit.symbol_partition import (
     BUY,
-    DAY,
     GTC,
-    LIMIT,
     SELL,
     SEQ_INDEX,
     TARGETS,
@@ -45,17 +43,59 @@ def test_mass_cancel_reports_each_order_then_the_count() -> None:
     requester = ("ACME-1", SEQ_INDEX, 12, "M1")
     assert partition.send(MassCancel, "ACME-1", "M1", symbol="ALFA", side=BUY) == [
         OrderCanceled(
-            12, 0, time_of(12), "ACME", "ACME-1", b"", 5, "A6", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
-            UNITS, 0, 0, 0, Requester(*requester), CancelReason.MASS_CANCEL,
+            cause=12,
+            ordinal=0,
+            transact_time=time_of(12),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A6",
+            attributes=order_attributes(BUY, quantity=10, price=990),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=0,
+            notional=0,
+            requester=Requester(*requester),
+            reason=CancelReason.MASS_CANCEL,
         ),
         OrderCanceled(
-            12, 1, time_of(12), "ACME", "ACME-1", b"", 8, "A3", OrderAttributes(None, "ALFA", BUY, LIMIT, GTC, 5, 990),
-            UNITS, 0, 0, 0, Requester(*requester), CancelReason.MASS_CANCEL,
+            cause=12,
+            ordinal=1,
+            transact_time=time_of(12),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=8,
+            cl_ord_id="A3",
+            attributes=order_attributes(BUY, quantity=5, price=990, time_in_force=GTC),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=0,
+            notional=0,
+            requester=Requester(*requester),
+            reason=CancelReason.MASS_CANCEL,
         ),
         MassCanceled(
-            12, 2, time_of(12), "ACME", "ACME-1", b"", SEQ_INDEX, 12, "M1", 1, "ALFA", BUY, False, TARGETS, 2, None, ""
+            cause=12,
+            ordinal=2,
+            transact_time=time_of(12),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=12,
+            request_id="M1",
+            scope=1,
+            symbol="ALFA",
+            side=BUY,
+            whole_participant=False,
+            targets=TARGETS,
+            orders=2,
+            reject_reason=None,
+            detail="",
         ),
-    ]  # fmt: skip
+    ]
     assert partition.book() == ([("B1", 990, 3)], [("A5", 1005, 5), ("A4", 1010, 5)])
 
 
@@ -73,9 +113,24 @@ def test_mass_cancel_consumes_its_cl_ord_id() -> None:
     partition = with_orders()
     partition.canceled("ACME-2", "M1")
     rejected = MassCanceled(
-        13, 0, time_of(13), "ACME", "ACME-1", b"", SEQ_INDEX, 13, "M1", 7, None, None, False, TARGETS, 0,
-        RejectReason.DUPLICATE_CL_ORD_ID, "",
-    )  # fmt: skip
+        cause=13,
+        ordinal=0,
+        transact_time=time_of(13),
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        sequence_index=SEQ_INDEX,
+        msg_seq_num=13,
+        request_id="M1",
+        scope=7,
+        symbol=None,
+        side=None,
+        whole_participant=False,
+        targets=TARGETS,
+        orders=0,
+        reject_reason=RejectReason.DUPLICATE_CL_ORD_ID,
+        detail="",
+    )
     assert partition.send(MassCancel, "ACME-1", "M1") == [rejected]
     assert partition.order("ACME-1", "M1", BUY, 1, 900)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
 
@@ -99,16 +154,47 @@ def test_mass_status_lists_live_orders() -> None:
     partition.order("CRUX-1", "C1", SELL, 4, 990)
     listed, *others, response = partition.send(MassStatusRequest, "ACME-1", "A3", symbol="ALFA")
     assert listed == OrderListed(
-        13, 0, time_of(13), "ACME", "ACME-1", b"", 5, "A6", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
-        UNITS, 0, 10, 0, SEQ_INDEX, 13, "A3", 0,
-    )  # fmt: skip
+        cause=13,
+        ordinal=0,
+        transact_time=time_of(13),
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=5,
+        cl_ord_id="A6",
+        attributes=order_attributes(BUY, quantity=10, price=990),
+        units=UNITS,
+        cum_qty=0,
+        leaves_qty=10,
+        notional=0,
+        sequence_index=SEQ_INDEX,
+        msg_seq_num=13,
+        request_id="A3",
+        ord_status=0,
+    )
     assert [(order.cl_ord_id, order.cum_qty, order.leaves_qty, order.ord_status) for order in others] == [
         ("A3", 1, 4, 1),
         ("A5", 0, 5, 0),
     ]
     assert response == MassStatusReported(
-        13, 3, time_of(13), "ACME", "ACME-1", b"", SEQ_INDEX, 13, "A3", 1, "ALFA", None, False, TARGETS, 3, None, ""
-    )  # fmt: skip
+        cause=13,
+        ordinal=3,
+        transact_time=time_of(13),
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        sequence_index=SEQ_INDEX,
+        msg_seq_num=13,
+        request_id="A3",
+        scope=1,
+        symbol="ALFA",
+        side=None,
+        whole_participant=False,
+        targets=TARGETS,
+        orders=3,
+        reject_reason=None,
+        detail="",
+    )
     assert outcomes(partition.send(MassStatusRequest, "CRUX-2", "Q")) == ["MassStatusReported"]
 
 
@@ -117,11 +203,25 @@ def test_admission_reject_takes_precedence_and_consumes_no_cl_ord_id() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 980)
     for cl_ord_id in ("A1", "A2"):
         position = partition.next_position
-        throttled = InvalidOrder(SEQ_INDEX, position, b"", cl_ord_id, None, "ALFA", BUY, RejectReason.THROTTLED, "")
+        throttled = invalid_order(cl_ord_id, RejectReason.THROTTLED, sequence_index=SEQ_INDEX, msg_seq_num=position)
         assert partition.put("orders/ACME/ACME-1", throttled) == [
             OrderRejected(
-                position, 0, time_of(position), "ACME", "ACME-1", b"", SEQ_INDEX, position, cl_ord_id, None, "ALFA",
-                BUY, None, None, RejectReason.THROTTLED, "",
+                cause=position,
+                ordinal=0,
+                transact_time=time_of(position),
+                participant="ACME",
+                session="ACME-1",
+                route=b"",
+                sequence_index=SEQ_INDEX,
+                msg_seq_num=position,
+                cl_ord_id=cl_ord_id,
+                account=None,
+                symbol="ALFA",
+                side=BUY,
+                attributes=None,
+                units=None,
+                reject_reason=RejectReason.THROTTLED,
+                detail="",
             )
-        ]  # fmt: skip
+        ]
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]

@@ -7,13 +7,6 @@ from msgspec import structs
 from exchange.matching.matcher import Matcher
 from exchange.records.codec import encode
 from exchange.records.trading.operator_commands import SessionReset
-from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidCancel,
-    InvalidOrder,
-    NewOrder,
-    OrderAttributes,
-)
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.reject_reasons import RejectReason
@@ -39,7 +32,17 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from tests.kit.decoders import encode_snapshot
-from tests.kit.records import UNITS, account_set, day_end_at, participant_set
+from tests.kit.records import (
+    UNITS,
+    account_set,
+    cancel_order,
+    day_end_at,
+    invalid_cancel,
+    invalid_order,
+    new_order,
+    order_attributes,
+    participant_set,
+)
 from tests.kit.symbol_partition import (
     BUY,
     DAY,
@@ -62,11 +65,25 @@ def test_resting_order_produces_only_an_acceptance() -> None:
     partition = SymbolPartition()
     assert partition.order("ACME-1", "A1", BUY, 10, 990, time_in_force=GTC, account="HOUSE") == [
         OrderAccepted(
-            5, 0, time_of(5), "ACME", "ACME-1", b"", 5, "A1",
-            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 10, 990), UNITS, 0, 10, 0, SEQ_INDEX, 5,
-            display=(990, 10), ends_event=True,
+            cause=5,
+            ordinal=0,
+            transact_time=time_of(5),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A1",
+            attributes=order_attributes(BUY, quantity=10, price=990, time_in_force=GTC, account="HOUSE"),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=10,
+            notional=0,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=5,
+            display=(990, 10),
+            ends_event=True,
         )
-    ]  # fmt: skip
+    ]
     assert partition.book() == ([("A1", 990, 10)], [])
 
 
@@ -75,24 +92,97 @@ def test_ioc_is_accepted_then_trades_at_maker_prices_then_is_canceled() -> None:
     partition.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
     partition.order("BOLT-1", "B1", SELL, 3, 1002, time_in_force=GTC)
     a1 = TradeHalf(
-        "ACME", "ACME-1", b"", 5, "A1", OrderAttributes("HOUSE", "ALFA", SELL, LIMIT, DAY, 4, 1000), 4, 0, 4000
+        "ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=5,
+        cl_ord_id="A1",
+        attributes=order_attributes(SELL, quantity=4, price=1000, account="HOUSE"),
+        cum_qty=4,
+        leaves_qty=0,
+        notional=4000,
     )
-    b1 = TradeHalf("BOLT", "BOLT-1", b"", 6, "B1", OrderAttributes(None, "ALFA", SELL, LIMIT, GTC, 3, 1002), 3, 0, 3006)
-    c1 = TradeHalf("CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005), 4, 6, 4000)
+    b1 = TradeHalf(
+        "BOLT",
+        session="BOLT-1",
+        route=b"",
+        order_position=6,
+        cl_ord_id="B1",
+        attributes=order_attributes(SELL, quantity=3, price=1002, time_in_force=GTC),
+        cum_qty=3,
+        leaves_qty=0,
+        notional=3006,
+    )
+    c1 = TradeHalf(
+        "CRUX",
+        session="CRUX-2",
+        route=b"",
+        order_position=7,
+        cl_ord_id="C1",
+        attributes=order_attributes(BUY, quantity=10, price=1005, time_in_force=IOC),
+        cum_qty=4,
+        leaves_qty=6,
+        notional=4000,
+    )
     assert partition.order("CRUX-2", "C1", BUY, 10, 1005, time_in_force=IOC) == [
         OrderAccepted(
-            7, 0, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
-            UNITS, 0, 10, 0, SEQ_INDEX, 7,
+            cause=7,
+            ordinal=0,
+            transact_time=time_of(7),
+            participant="CRUX",
+            session="CRUX-2",
+            route=b"",
+            order_position=7,
+            cl_ord_id="C1",
+            attributes=order_attributes(BUY, quantity=10, price=1005, time_in_force=IOC),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=10,
+            notional=0,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=7,
         ),
-        Trade(7, 1, time_of(7), 1, UNITS, 1000, 4, a1, c1),
         Trade(
-            7, 3, time_of(7), 2, UNITS, 1002, 3, b1, structs.replace(c1, cum_qty=7, leaves_qty=3, notional=7006)
+            cause=7,
+            ordinal=1,
+            transact_time=time_of(7),
+            number=1,
+            units=UNITS,
+            price=1000,
+            quantity=4,
+            maker=a1,
+            taker=c1,
+        ),
+        Trade(
+            cause=7,
+            ordinal=3,
+            transact_time=time_of(7),
+            number=2,
+            units=UNITS,
+            price=1002,
+            quantity=3,
+            maker=b1,
+            taker=structs.replace(c1, cum_qty=7, leaves_qty=3, notional=7006),
         ),
         OrderCanceled(
-            7, 5, time_of(7), "CRUX", "CRUX-2", b"", 7, "C1", OrderAttributes(None, "ALFA", BUY, LIMIT, IOC, 10, 1005),
-            UNITS, 7, 0, 7006, None, CancelReason.IMMEDIATE_REMAINDER, ends_event=True,
+            cause=7,
+            ordinal=5,
+            transact_time=time_of(7),
+            participant="CRUX",
+            session="CRUX-2",
+            route=b"",
+            order_position=7,
+            cl_ord_id="C1",
+            attributes=order_attributes(BUY, quantity=10, price=1005, time_in_force=IOC),
+            units=UNITS,
+            cum_qty=7,
+            leaves_qty=0,
+            notional=7006,
+            requester=None,
+            reason=CancelReason.IMMEDIATE_REMAINDER,
+            ends_event=True,
         ),
-    ]  # fmt: skip
+    ]
     assert partition.book() == ([], [])
 
 
@@ -107,10 +197,23 @@ def test_a_market_order_has_no_price_and_never_rests() -> None:
         traded = 4 if time_in_force == DAY else 0
         assert trades(outputs) == ([("A1", name, 1, 4)] if traded else [])
         assert outputs[-1] == OrderCanceled(
-            position, 1 + 2 * (traded > 0), time_of(position), "BOLT", "BOLT-1", b"", position, name,
-            OrderAttributes(None, "ALFA", SELL, MARKET, time_in_force, 6, None), UNITS, traded, 0, traded, None,
-            CancelReason.MARKET_REMAINDER, ends_event=True,
-        )  # fmt: skip
+            cause=position,
+            ordinal=1 + 2 * (traded > 0),
+            transact_time=time_of(position),
+            participant="BOLT",
+            session="BOLT-1",
+            route=b"",
+            order_position=position,
+            cl_ord_id=name,
+            attributes=order_attributes(SELL, quantity=6, order_type=MARKET, time_in_force=time_in_force),
+            units=UNITS,
+            cum_qty=traded,
+            leaves_qty=0,
+            notional=traded,
+            requester=None,
+            reason=CancelReason.MARKET_REMAINDER,
+            ends_event=True,
+        )
     assert partition.book() == ([], [])
 
 
@@ -129,15 +232,41 @@ def test_fok_order_sweeps_at_most_1000_levels(side: int, worst: int) -> None:
         partition.order("ACME-1", f"A{price}", BUY + SELL - side, 1, price)
     assert partition.order("BOLT-1", "B1", side, 1001, worst, time_in_force=FOK) == [
         OrderAccepted(
-            1006, 0, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
-            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 1001, 0, SEQ_INDEX, 1006,
+            cause=1006,
+            ordinal=0,
+            transact_time=time_of(1006),
+            participant="BOLT",
+            session="BOLT-1",
+            route=b"",
+            order_position=1006,
+            cl_ord_id="B1",
+            attributes=order_attributes(side, quantity=1001, price=worst, time_in_force=FOK),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=1001,
+            notional=0,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=1006,
         ),
         OrderCanceled(
-            1006, 1, time_of(1006), "BOLT", "BOLT-1", b"", 1006, "B1",
-            OrderAttributes(None, "ALFA", side, LIMIT, FOK, 1001, worst), UNITS, 0, 0, 0, None,
-            CancelReason.FILL_OR_KILL, ends_event=True,
+            cause=1006,
+            ordinal=1,
+            transact_time=time_of(1006),
+            participant="BOLT",
+            session="BOLT-1",
+            route=b"",
+            order_position=1006,
+            cl_ord_id="B1",
+            attributes=order_attributes(side, quantity=1001, price=worst, time_in_force=FOK),
+            units=UNITS,
+            cum_qty=0,
+            leaves_qty=0,
+            notional=0,
+            requester=None,
+            reason=CancelReason.FILL_OR_KILL,
+            ends_event=True,
         ),
-    ]  # fmt: skip
+    ]
     filled = partition.order("BOLT-1", "B2", side, 1000, worst, time_in_force=FOK)
     assert outcomes(filled) == ["OrderAccepted"] + ["Trade"] * 1000
     left = [(f"A{worst}", worst, 1)]
@@ -166,11 +295,24 @@ def test_cancel_report_identifies_order_and_request() -> None:
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.cancel("ACME-2", "K1", "A1", BUY) == [
         OrderCanceled(
-            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A1",
-            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS, 4, 0, 3960,
-            Requester("ACME-2", SEQ_INDEX, 7, "K1"), CancelReason.REQUESTED, ends_event=True,
+            cause=7,
+            ordinal=0,
+            transact_time=time_of(7),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A1",
+            attributes=order_attributes(BUY, quantity=10, price=990, account="HOUSE"),
+            units=UNITS,
+            cum_qty=4,
+            leaves_qty=0,
+            notional=3960,
+            requester=Requester("ACME-2", SEQ_INDEX, 7, "K1"),
+            reason=CancelReason.REQUESTED,
+            ends_event=True,
         )
-    ]  # fmt: skip
+    ]
     assert partition.book() == ([], [])
 
 
@@ -180,23 +322,82 @@ def test_replace_report_has_new_attributes_requester_and_priority() -> None:
     partition.order("BOLT-1", "B1", SELL, 4, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 8, 990, time_in_force=GTC, account="HOUSE") == [
         OrderReplaced(
-            7, 0, time_of(7), "ACME", "ACME-1", b"", 5, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 8, 990),
-            UNITS, 4, 4, 3960, Requester("ACME-2", SEQ_INDEX, 7, "A2"), "A1", True, display=(990, 4), ends_event=True,
+            cause=7,
+            ordinal=0,
+            transact_time=time_of(7),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A2",
+            attributes=order_attributes(BUY, quantity=8, price=990, time_in_force=GTC, account="HOUSE"),
+            units=UNITS,
+            cum_qty=4,
+            leaves_qty=4,
+            notional=3960,
+            requester=Requester("ACME-2", SEQ_INDEX, 7, "A2"),
+            orig_cl_ord_id="A1",
+            keeps_priority=True,
+            display=(990, 4),
+            ends_event=True,
         )
-    ]  # fmt: skip
+    ]
     partition.order("BOLT-1", "B2", SELL, 3, 1000)
-    b2 = TradeHalf("BOLT", "BOLT-1", b"", 8, "B2", OrderAttributes(None, "ALFA", SELL, LIMIT, DAY, 3, 1000), 3, 0, 3000)
+    b2 = TradeHalf(
+        "BOLT",
+        session="BOLT-1",
+        route=b"",
+        order_position=8,
+        cl_ord_id="B2",
+        attributes=order_attributes(SELL, quantity=3, price=1000),
+        cum_qty=3,
+        leaves_qty=0,
+        notional=3000,
+    )
     a3 = TradeHalf(
-        "ACME", "ACME-1", b"", 5, "A3", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), 7, 2, 6960
+        "ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=5,
+        cl_ord_id="A3",
+        attributes=order_attributes(BUY, quantity=9, price=1001, time_in_force=GTC, account="HOUSE"),
+        cum_qty=7,
+        leaves_qty=2,
+        notional=6960,
     )
     assert partition.replace("ACME-1", "A3", "wrong", BUY, 9, 1001, order_position=5) == [
         OrderReplaced(
-            9, 0, time_of(9), "ACME", "ACME-1", b"", 5, "A3",
-            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 1001), UNITS, 4, 5, 3960,
-            Requester("ACME-1", SEQ_INDEX, 9, "A3"), "A2", False,
+            cause=9,
+            ordinal=0,
+            transact_time=time_of(9),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A3",
+            attributes=order_attributes(BUY, quantity=9, price=1001, time_in_force=GTC, account="HOUSE"),
+            units=UNITS,
+            cum_qty=4,
+            leaves_qty=5,
+            notional=3960,
+            requester=Requester("ACME-1", SEQ_INDEX, 9, "A3"),
+            orig_cl_ord_id="A2",
+            keeps_priority=False,
         ),
-        Trade(9, 1, time_of(9), 1, UNITS, 1000, 3, b2, a3, taker_display=(1001, 2), ends_event=True),
-    ]  # fmt: skip
+        Trade(
+            cause=9,
+            ordinal=1,
+            transact_time=time_of(9),
+            number=1,
+            units=UNITS,
+            price=1000,
+            quantity=3,
+            maker=b2,
+            taker=a3,
+            taker_display=(1001, 2),
+            ends_event=True,
+        ),
+    ]
     assert partition.book() == ([("A3", 1001, 2)], [])
 
 
@@ -205,10 +406,23 @@ def test_replace_reject_identifies_the_order_and_its_status() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 990)
     assert partition.replace("ACME-2", "A2", "A1", BUY, 10, 0) == [
         ReplaceRejected(
-            6, 0, time_of(6), "ACME", "ACME-2", b"", SEQ_INDEX, 6, "A2", "A1", 5, 0, None, RejectReason.PRICE_MALFORMED,
-            "",
+            cause=6,
+            ordinal=0,
+            transact_time=time_of(6),
+            participant="ACME",
+            session="ACME-2",
+            route=b"",
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=6,
+            cl_ord_id="A2",
+            orig_cl_ord_id="A1",
+            order_position=5,
+            ord_status=0,
+            account=None,
+            reject_reason=RejectReason.PRICE_MALFORMED,
+            detail="",
         )
-    ]  # fmt: skip
+    ]
 
 
 def test_status_reports_the_full_order_to_the_requester() -> None:
@@ -219,18 +433,44 @@ def test_status_reports_the_full_order_to_the_requester() -> None:
     for name in ("A1", "A2"):
         position = partition.next_position
         assert partition.status("ACME-2", name, BUY) == OrderStatus(
-            position, 0, time_of(position), "ACME", "ACME-2", b"", 5, "A2",
-            OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 8, 990), UNITS, 4, 4, 3960, SEQ_INDEX, position, "Q", 1,
-        )  # fmt: skip
+            cause=position,
+            ordinal=0,
+            transact_time=time_of(position),
+            participant="ACME",
+            session="ACME-2",
+            route=b"",
+            order_position=5,
+            cl_ord_id="A2",
+            attributes=order_attributes(BUY, quantity=8, price=990, account="HOUSE"),
+            units=UNITS,
+            cum_qty=4,
+            leaves_qty=4,
+            notional=3960,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=position,
+            request_id="Q",
+            ord_status=1,
+        )
     for name, side, reject_reason in (
         ("A1", SELL, RejectReason.ORDER_MISMATCH),
         ("A9", BUY, RejectReason.UNKNOWN_ORDER),
     ):
         position = partition.next_position
         assert partition.status("ACME-2", name, side) == StatusUnknown(
-            position, 0, time_of(position), "ACME", "ACME-2", b"", SEQ_INDEX, position, "Q", name, "ALFA", side,
-            reject_reason,
-        )  # fmt: skip
+            cause=position,
+            ordinal=0,
+            transact_time=time_of(position),
+            participant="ACME",
+            session="ACME-2",
+            route=b"",
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=position,
+            request_id="Q",
+            cl_ord_id=name,
+            symbol="ALFA",
+            side=side,
+            reject_reason=reject_reason,
+        )
 
 
 def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() -> None:
@@ -250,9 +490,20 @@ def test_day_orders_expire_in_priority_order_at_the_first_tick_from_day_end() ->
     expired = partition.tick()
     assert [record.cl_ord_id for record in expired] == ["A", "B", "C", "D", "E"]
     assert expired[0] == OrderExpired(
-        position, 0, now, "ACME", "ACME-1", b"", 10, "A", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, DAY, 10, 991),
-        UNITS, 4, 0, 3964,
-    )  # fmt: skip
+        cause=position,
+        ordinal=0,
+        transact_time=now,
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=10,
+        cl_ord_id="A",
+        attributes=order_attributes(BUY, quantity=10, price=991, account="HOUSE"),
+        units=UNITS,
+        cum_qty=4,
+        leaves_qty=0,
+        notional=3964,
+    )
     assert [record.ordinal for record in expired] == [0, 1, 2, 3, 4]
     partition.order("ACME-1", "NEXT", BUY, 1, 990)
     assert partition.tick() == []
@@ -281,9 +532,20 @@ def test_gtc_orders_are_restated_after_expiries() -> None:
         ("A2", 1), ("B", 2), ("C", 3), ("D", 4), ("E", 5)
     ]  # fmt: skip
     assert restated[0] == OrderRestated(
-        position, 1, now, "ACME", "ACME-1", b"", 10, "A2", OrderAttributes("HOUSE", "ALFA", BUY, LIMIT, GTC, 9, 991),
-        UNITS, 4, 5, 3964,
-    )  # fmt: skip
+        cause=position,
+        ordinal=1,
+        transact_time=now,
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=10,
+        cl_ord_id="A2",
+        attributes=order_attributes(BUY, quantity=9, price=991, time_in_force=GTC, account="HOUSE"),
+        units=UNITS,
+        cum_qty=4,
+        leaves_qty=5,
+        notional=3964,
+    )
     assert partition.book() == book
     assert partition.tick() == []
     partition.time_offset += 86_400 * 1_000_000_000
@@ -301,15 +563,37 @@ def test_changing_day_end_applies_a_pending_expiry_first() -> None:
 def test_operator_command_outcomes_are_written_to_the_tape() -> None:
     partition = SymbolPartition()
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    state = InstrumentStateChanged(6, 0, time_of(6), "ALFA", TradingPhase.HALTED)
-    rejected = CommandRejected(7, 0, time_of(7), RejectReason.NOTHING_TO_DO, "ALFA is halted already")
+    state = InstrumentStateChanged(
+        cause=6, ordinal=0, transact_time=time_of(6), symbol="ALFA", phase=TradingPhase.HALTED
+    )
+    rejected = CommandRejected(
+        cause=7,
+        ordinal=0,
+        transact_time=time_of(7),
+        reject_reason=RejectReason.NOTHING_TO_DO,
+        detail="ALFA is halted already",
+    )
     assert partition.halt() == state
     partition.restart()
     assert partition.halt() == rejected
     assert partition.cancel_on_behalf(5) == OrderCanceled(
-        8, 0, time_of(8), "ACME", "ACME-1", b"", 5, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990),
-        UNITS, 0, 0, 0, None, CancelReason.OPERATOR, ends_event=True,
-    )  # fmt: skip
+        cause=8,
+        ordinal=0,
+        transact_time=time_of(8),
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        order_position=5,
+        cl_ord_id="A1",
+        attributes=order_attributes(BUY, quantity=10, price=990),
+        units=UNITS,
+        cum_qty=0,
+        leaves_qty=0,
+        notional=0,
+        requester=None,
+        reason=CancelReason.OPERATOR,
+        ends_event=True,
+    )
     assert partition.book() == ([], [])
     assert partition.cancel_on_behalf(5) == structs.replace(
         rejected, cause=9, transact_time=time_of(9), reject_reason=RejectReason.ORDER_ENDED, detail="5"
@@ -456,9 +740,10 @@ def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
     partition.order("ACME-1", "A1", BUY, 10, 990)
     partition.cancel("ACME-1", "F1", "A9", BUY)
     partition.cancel("ACME-1", "F2", "A1", BUY)
-    partition.put("orders/ACME/ACME-1", InvalidOrder(1, 2, b"", "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, ""))
+    partition.put("orders/ACME/ACME-1", invalid_order("U1", RejectReason.UNKNOWN_SYMBOL, symbol="ZZ", msg_seq_num=2))
     partition.put(
-        "orders/ACME/ACME-1", InvalidCancel(1, 2, b"", "U2", "A1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "")
+        "orders/ACME/ACME-1",
+        invalid_cancel("U2", RejectReason.UNKNOWN_SYMBOL, orig_cl_ord_id="A1", symbol="ZZ", msg_seq_num=2),
     )
     for used in ("R1", "A1", "F1", "F2", "U1", "U2"):
         assert partition.order("ACME-2", used, BUY, 1, 990)[0].reject_reason == RejectReason.DUPLICATE_CL_ORD_ID
@@ -469,22 +754,68 @@ def test_rejected_orders_and_cancels_consume_their_cl_ord_ids() -> None:
 def test_invalid_request_keeps_the_gateway_reason_unless_it_is_a_duplicate() -> None:
     partition = SymbolPartition()
     stream = "orders/ACME/ACME-1"
-    order = InvalidOrder(3, 8, b"", "U1", "HOUSE", "alfa", 0, RejectReason.PRICE_OFF_TICK, "Price(44) 1.005")
+    order = invalid_order(
+        "U1",
+        RejectReason.PRICE_OFF_TICK,
+        detail="Price(44) 1.005",
+        symbol="alfa",
+        side=0,
+        account="HOUSE",
+        sequence_index=3,
+        msg_seq_num=8,
+    )
     assert partition.put(stream, order) == [
         OrderRejected(
-            5, 0, time_of(5), "ACME", "ACME-1", b"", 3, 8, "U1", "HOUSE", "alfa", 0, None, None,
-            RejectReason.PRICE_OFF_TICK, "Price(44) 1.005",
+            cause=5,
+            ordinal=0,
+            transact_time=time_of(5),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            sequence_index=3,
+            msg_seq_num=8,
+            cl_ord_id="U1",
+            account="HOUSE",
+            symbol="alfa",
+            side=0,
+            attributes=None,
+            units=None,
+            reject_reason=RejectReason.PRICE_OFF_TICK,
+            detail="Price(44) 1.005",
         )
-    ]  # fmt: skip
+    ]
     assert reject_of(partition.put(stream, order)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     partition.order("ACME-1", "A1", BUY, 10, 990)
-    cancel = InvalidCancel(3, 9, b"", "U2", "", 7, "alfa", SELL, RejectReason.UNKNOWN_SYMBOL, "Symbol(55) alfa")
+    cancel = invalid_cancel(
+        "U2",
+        RejectReason.UNKNOWN_SYMBOL,
+        orig_cl_ord_id="",
+        detail="Symbol(55) alfa",
+        order_position=7,
+        symbol="alfa",
+        side=SELL,
+        sequence_index=3,
+        msg_seq_num=9,
+    )
     assert partition.put(stream, cancel) == [
         CancelRejected(
-            8, 0, time_of(8), "ACME", "ACME-1", b"", 3, 9, "U2", "", 7, 0, None, RejectReason.UNKNOWN_SYMBOL,
-            "Symbol(55) alfa",
+            cause=8,
+            ordinal=0,
+            transact_time=time_of(8),
+            participant="ACME",
+            session="ACME-1",
+            route=b"",
+            sequence_index=3,
+            msg_seq_num=9,
+            cl_ord_id="U2",
+            orig_cl_ord_id="",
+            order_position=7,
+            ord_status=0,
+            account=None,
+            reject_reason=RejectReason.UNKNOWN_SYMBOL,
+            detail="Symbol(55) alfa",
         )
-    ]  # fmt: skip
+    ]
     assert reject_of(partition.put(stream, cancel)[0]) == (RejectReason.DUPLICATE_CL_ORD_ID, "")
     assert partition.book()[0] == [("A1", 990, 10)]
 
@@ -494,18 +825,18 @@ def test_unknown_participant_is_rejected_first_and_changes_no_state() -> None:
     state = encode_snapshot(partition.matcher.snapshot())
     stream = "orders/NOBODY/N-1"
     requests = [
-        NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ZZ", BUY, 9, 9, 0, None), UNITS),
-        InvalidOrder(1, 3, b"", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
-        CancelOrder(1, 4, b"", "N1", "N1", None, "ZZ", BUY),
-        InvalidCancel(1, 5, b"", "N1", "N1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ"),
+        new_order("N1", BUY, quantity=0, symbol="ZZ", order_type=9, time_in_force=9, msg_seq_num=2),
+        invalid_order("N1", RejectReason.UNKNOWN_SYMBOL, detail="ZZ", symbol="ZZ", msg_seq_num=3),
+        cancel_order("N1", orig_cl_ord_id="N1", symbol="ZZ", msg_seq_num=4),
+        invalid_cancel("N1", RejectReason.UNKNOWN_SYMBOL, orig_cl_ord_id="N1", detail="ZZ", symbol="ZZ", msg_seq_num=5),
     ]
     for request in requests:
         assert reject_of(partition.put(stream, request)[0]) == (RejectReason.UNKNOWN_PARTICIPANT, "")
     assert encode_snapshot(partition.matcher.snapshot()) == state
     partition.put("refdata", participant_set("NOBODY", "user-2"))
-    assert outcomes(
-        partition.put(stream, NewOrder(1, 2, b"", "N1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 5), UNITS))
-    ) == ["OrderAccepted"]
+    assert outcomes(partition.put(stream, new_order("N1", BUY, quantity=1, price=5, msg_seq_num=2))) == [
+        "OrderAccepted"
+    ]
 
 
 def test_history_holds_between_n_and_2n_ids() -> None:
@@ -568,7 +899,9 @@ def test_malformed_input_is_rejected(stream: str, payload: bytes) -> None:
     partition = SymbolPartition()
     ((destination, reject),) = partition.put_bytes(stream, payload)
     assert destination == ("sym-1", "tape")
-    assert decode_tape(reject) == InputRejected(5, 0, time_of(5), stream, "not a valid record for this stream")
+    assert decode_tape(reject) == InputRejected(
+        cause=5, ordinal=0, transact_time=time_of(5), stream=stream, detail="not a valid record for this stream"
+    )
 
 
 def test_reference_data_idle_ticks_and_unknown_streams_write_no_tape() -> None:

@@ -12,24 +12,32 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from exchange.records.trading.credit import GrantBudget, RevokeBudget
 from exchange.records.trading.entities import Instrument, Participant
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.order_entry import (
     OrderOptions,
     OrderType,
-    PossDupRequest,
-    ReplaceOrder,
     TimeInForce,
 )
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet, SafeModeSet
 from exchange.records.trading.rules import Rules
 from exchange.records.trading.scripts import STREAM as SCRIPT
-from exchange.records.trading.scripts import ReleaseRequest
 from exchange.records.trading.trade_tape import CancelReason, OrderCanceled
 from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
-from tests.kit.records import UNITS, account_set, instrument_set, new_order, participant_set
+from tests.kit.records import (
+    account_set,
+    grant_budget,
+    instrument_set,
+    kill_switch_set,
+    new_order,
+    participant_set,
+    phase_set,
+    poss_dup_request,
+    release_request,
+    replace_order,
+    revoke_budget,
+)
 from tests.kit.symbol_partition import BUY, DAY, FOK, IOC, SCALES, SELL, SymbolPartition, exact, trades
 
 ORDERS = "orders/DUNE/DUNE-1"
@@ -104,7 +112,7 @@ class Trial(SymbolPartition):
         if way.kind in TRADING:
             self.order("ACME-1", "offer", SELL, 10, 100)
         if way.kind.endswith("in an auction"):
-            self.put("operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+            self.put("operator", phase_set(TradingPhase.REOPENING_AUCTION))
         if way.change in PEAK_REPLACES:
             self.put(ORDERS, self._build_order("old", 10, 100, PEAK_REPLACES[way.change]))
         elif way.change != "new":
@@ -130,14 +138,14 @@ class Trial(SymbolPartition):
         self.put("refdata", LimitSet("max_open_orders", max_open_orders))
 
     def set_funds(self, *, cents: int) -> None:
-        self.put("credit", RevokeBudget("DUNE", "USD", "sym-1", self.next_position, exact(BUDGET_CENTS - cents)))
+        self.put("credit", revoke_budget("DUNE", amount=exact(BUDGET_CENTS - cents), request=self.next_position))
 
     def set_account(self, *, owner: str) -> None:
         self.put("refdata", account_set("HOUSE", owner))
 
     def set_controls(self, *, kill_switch: bool = False, safe_mode: bool = False, halt: bool = False) -> None:
         if kill_switch:
-            self.put("operator", KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "jane", ""))
+            self.put("operator", kill_switch_set(KillScope.PARTICIPANT, "DUNE"))
         if safe_mode:
             self.put("refdata", SafeModeSet(True))
         if halt:
@@ -171,7 +179,14 @@ class Trial(SymbolPartition):
         granted = exact(amount, asset)
         self.put(
             "credit",
-            GrantBudget(participant, asset, "sym-1", self.next_position, granted, SCALES[asset], is_short=not amount),
+            grant_budget(
+                participant,
+                amount=granted,
+                asset=asset,
+                scale=SCALES[asset],
+                request=self.next_position,
+                is_short=not amount,
+            ),
         )
 
     def _build_order(self, cl_ord_id: str, quantity: int, price: int, peak: int = PEAK) -> Any:
@@ -183,19 +198,28 @@ class Trial(SymbolPartition):
             "stop": OrderOptions(stop_price=price),
             "stop-limit": OrderOptions(stop_price=price),
         }.get(self._way.kind)
-        return new_order(1, 1, cl_ord_id, "HOUSE", "ALFA", BUY, order_type, time_in_force, quantity, price, options)
+        return new_order(
+            cl_ord_id,
+            BUY,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            account="HOUSE",
+            options=options,
+        )
 
     def _send(self) -> None:
         request = self._build_order("tried", 10, 100)
         if self._way.change != "new":
             order_type, options = request.attributes.order_type, request.attributes.options
-            request = ReplaceOrder(
-                1, 1, b"", "tried", "old", None, "ALFA", None, BUY, order_type, None, 10, 100, UNITS, options
+            request = replace_order(
+                "tried", orig_cl_ord_id="old", quantity=10, price=100, order_type=order_type, options=options
             )
         if self._way.route == "resent":
-            request = PossDupRequest(self.now, self.now, 0, False, request)
+            request = poss_dup_request(request, orig_sending_time=self.now, sending_time=self.now)
         if self._way.route == "sandbox":
-            self.put(SCRIPT, ReleaseRequest("DUNE", None, b"", None, "DUNE-1", None, request))
+            self.put(SCRIPT, release_request("DUNE", session="DUNE-1", request=request))
         else:
             self.put(ORDERS, request)
 
@@ -312,7 +336,7 @@ def test_market_order_is_counted_if_an_auction_begins_while_it_waits_for_funds(r
     trial = Trial(Way("market", route="parked"))
     trial.set_rules(rules)
     trial.set_participant(max_open_orders=1)
-    trial.put("operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    trial.put("operator", phase_set(TradingPhase.REOPENING_AUCTION))
     assert trial.finish() == outcome
 
 

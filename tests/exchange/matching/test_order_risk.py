@@ -6,15 +6,19 @@ import pytest
 
 from exchange.matching.order_types import AT_THE_CLOSE, MARKET_TO_LIMIT
 from exchange.records.amounts import to_exact
-from exchange.records.trading.credit import GrantBudget
 from exchange.records.trading.fees import Fee, SymmetricRate
-from exchange.records.trading.operator_commands import AmendTrade
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from exchange.records.trading.reference_data import RECORDS_PER_S, LimitSet
 from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.matching.auction_venue import Venue, stream_of
-from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.records import (
+    amend_trade,
+    bust_trade,
+    grant_budget,
+    instrument_set,
+    new_order,
+    participant_set,
+)
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL
 
 CONTRACT = {"cash_settled": True, "max_price": "1"}
@@ -29,7 +33,7 @@ class Market(Venue):
         self._keys = keys
         for name in ("ACME", "BOLT") if "max_price" in keys else ():
             self.send("refdata", participant_set(name, credit_check=True))
-            self.send("credit", GrantBudget(name, "USD", "sym-1", self.next_position, str(to_exact(10**6, 0)), 2))
+            self.send("credit", grant_budget(name, amount=str(to_exact(10**6, 0)), request=self.next_position))
         self.set_limit(limit)
 
     def put(self, stream: str, request: Any) -> list[Any]:
@@ -145,8 +149,7 @@ def test_market_order_stays_near_the_reference_price(
         market.trade(BUY, 1, last)
     market.order("lone", BUY + SELL - side, 1_000, price)
     if way == "market to limit":
-        attributes = OrderAttributes(None, "ALFA", side, MARKET_TO_LIMIT, DAY, 1_000, None)
-        market.send(stream_of("A"), NewOrder(1, 1, b"", "A", attributes, UNITS))
+        market.send(stream_of("A"), new_order("A", side, quantity=1_000, order_type=MARKET_TO_LIMIT))
     elif way == "market":
         market.order("A", side, 1_000, None)
     elif way == "auction":
@@ -319,7 +322,7 @@ def test_claim_follows_fills_busts_replaces_and_the_limit() -> None:
     trade = market.next_position
     market.order("b", BUY, 10, 40)
     assert count_unclaimed() == 990 - 40
-    market.send("operator", AmendTrade(trade, 1, None, "0", "ana", ""))
+    market.send("operator", bust_trade(trade, who="ana"))
     assert count_unclaimed() == 1_000  # 40 lots can cost only 24 USD
     market.set_limit("20")
     assert count_unclaimed() == 1_000 - 40
@@ -451,9 +454,9 @@ def test_correction_and_bust_use_the_basis_of_the_fill(basis: str, later: str, c
     market.trade(BUY, 1_000, 80)
     cause = market.tape[-1].cause
     market.change(fee_basis=later, taker_fee="2")
-    market.send("operator", AmendTrade(cause, 1, "0.99", None, "ana", ""))
+    market.send("operator", amend_trade(cause, price="0.99", who="ana"))
     assert market.tape[0].taker.fee == corrected
-    market.send("operator", AmendTrade(cause, 1, None, "0", "ana", ""))
+    market.send("operator", bust_trade(cause, who="ana"))
     assert market.tape[0].taker.fee == corrected
     market.trade(BUY, 1, 40)  # less than a cent, unless the bust has left a fraction behind
     assert market.read_fees()[1] == 0

@@ -6,29 +6,31 @@ from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    MassCancel,
-    MassStatusRequest,
-    NewOrder,
-    OrderAttributes,
-    PossDupRequest,
-    ReplaceOrder,
-    StatusRequest,
+    Request,
 )
 from exchange.records.trading.trade_tape import Trade, decode_tape
-from tests.kit.records import UNITS, day_end_at
-from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, SEQ_INDEX, SymbolPartition
+from tests.kit.records import (
+    amend,
+    cancel_order,
+    day_end_at,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    poss_dup_request,
+    replace_order,
+    status_request,
+)
+from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, SELL, SEQ_INDEX, SymbolPartition
 
 DESK, FIRM, NONE = b"57=DESK\x01", b"128=FIRM\x01129=NORTH\x01", b""
-ALL = (7, None, None, False, ("sym-1",))
 
 
 class RoutedPartition(SymbolPartition):
     """Sends routed requests. Each output is (kind, route), or (kind, maker route, taker route) for a trade."""
 
-    def send(self, session: str, make: Any, *fields: Any, route: bytes = NONE) -> list[tuple[Any, ...]]:
-        """Build a request with `make` and sequence it. `fields` are those after the route."""
-        payload = encode(make(SEQ_INDEX, self.next_position, route, *fields))
+    def send(self, session: str, request: Request) -> list[tuple[Any, ...]]:
+        """Sequence a request, with its position as its MsgSeqNum."""
+        payload = encode(amend(request, sequence_index=SEQ_INDEX, msg_seq_num=self.next_position))
         outputs = self.put_bytes(f"orders/{session.split('-')[0]}/{session}", payload)
         return [_routes_of(decode_tape(payload)) for _, payload in outputs]
 
@@ -36,15 +38,15 @@ class RoutedPartition(SymbolPartition):
         self, session: str, cl_ord_id: str, side: int, quantity: int, route: bytes = NONE, time_in_force: int = GTC
     ) -> list[tuple[Any, ...]]:
         """Enter an order at 9.90."""
-        attributes = OrderAttributes(None, "ALFA", side, LIMIT, time_in_force, quantity, 990)
-        return self.send(session, NewOrder, cl_ord_id, attributes, UNITS, route=route)
+        order = new_order(cl_ord_id, side, quantity=quantity, price=990, time_in_force=time_in_force, route=route)
+        return self.send(session, order)
 
     def replace_bid(
         self, session: str, cl_ord_id: str, orig: str, quantity: int, route: bytes
     ) -> list[tuple[Any, ...]]:
         """Replace a bid with a new quantity."""
-        attributes = (cl_ord_id, orig, None, "ALFA", None, BUY, LIMIT, None, quantity, 990)
-        return self.send(session, ReplaceOrder, *attributes, UNITS, route=route)
+        replace = replace_order(cl_ord_id, orig_cl_ord_id=orig, quantity=quantity, price=990, route=route)
+        return self.send(session, replace)
 
 
 def _routes_of(record: Any) -> tuple[Any, ...]:
@@ -70,18 +72,17 @@ def test_unsolicited_reports_use_the_latest_route_of_the_order() -> None:
 def test_response_uses_the_request_route() -> None:
     partition = RoutedPartition()
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
-    order_ids = ("A1", None, "ALFA", BUY)
-    assert partition.send("ACME-1", StatusRequest, None, *order_ids, route=FIRM) == [(Kind.ORDER_STATUS, FIRM)]
-    assert partition.send("ACME-1", StatusRequest, None, *order_ids) == [(Kind.ORDER_STATUS, NONE)]
-    assert partition.send("ACME-1", StatusRequest, None, "X", None, "ALFA", BUY, route=FIRM) == [
-        (Kind.STATUS_UNKNOWN, FIRM)
-    ]
-    assert partition.send("ACME-1", CancelOrder, "C1", "X", None, "ALFA", BUY, route=FIRM) == [
+    assert partition.send("ACME-1", status_request("A1", route=FIRM)) == [(Kind.ORDER_STATUS, FIRM)]
+    assert partition.send("ACME-1", status_request("A1")) == [(Kind.ORDER_STATUS, NONE)]
+    assert partition.send("ACME-1", status_request("X", route=FIRM)) == [(Kind.STATUS_UNKNOWN, FIRM)]
+    assert partition.send("ACME-1", cancel_order("C1", orig_cl_ord_id="X", route=FIRM)) == [
         (Kind.CANCEL_REJECTED, FIRM)
     ]
     assert partition.replace_bid("ACME-1", "R1", "X", 5, FIRM) == [(Kind.REPLACE_REJECTED, FIRM)]
     assert partition.enter("ACME-1", "A1", BUY, 10, FIRM) == [(Kind.ORDER_REJECTED, FIRM)]
-    assert partition.send("ACME-1", CancelOrder, "C2", *order_ids, route=FIRM) == [(Kind.ORDER_CANCELED, FIRM)]
+    assert partition.send("ACME-1", cancel_order("C2", orig_cl_ord_id="A1", route=FIRM)) == [
+        (Kind.ORDER_CANCELED, FIRM)
+    ]
 
 
 def test_change_by_another_session_uses_the_order_route() -> None:
@@ -89,7 +90,7 @@ def test_change_by_another_session_uses_the_order_route() -> None:
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     partition.enter("ACME-1", "A2", BUY, 10, DESK)
     assert partition.replace_bid("ACME-2", "R1", "A1", 5, FIRM) == [(Kind.ORDER_REPLACED, DESK)]
-    assert partition.send("ACME-2", CancelOrder, "C1", "R1", None, "ALFA", BUY, route=FIRM) == [
+    assert partition.send("ACME-2", cancel_order("C1", orig_cl_ord_id="R1", route=FIRM)) == [
         (Kind.ORDER_CANCELED, DESK)
     ]
 
@@ -98,13 +99,13 @@ def test_mass_status_uses_the_request_route_and_mass_cancel_each_order_route() -
     partition = RoutedPartition()
     partition.enter("ACME-1", "A1", BUY, 10, DESK)
     partition.enter("ACME-1", "A2", BUY, 10)
-    assert partition.send("ACME-1", MassStatusRequest, "Q1", *ALL, route=FIRM) == [
+    assert partition.send("ACME-1", mass_status_request("Q1", route=FIRM)) == [
         (Kind.ORDER_LISTED, FIRM), (Kind.ORDER_LISTED, FIRM), (Kind.MASS_STATUS_REPORTED, FIRM),
     ]  # fmt: skip
-    assert partition.send("ACME-1", MassStatusRequest, "Q2", *ALL) == [
+    assert partition.send("ACME-1", mass_status_request("Q2")) == [
         (Kind.ORDER_LISTED, NONE), (Kind.ORDER_LISTED, NONE), (Kind.MASS_STATUS_REPORTED, NONE),
     ]  # fmt: skip
-    assert partition.send("ACME-1", MassCancel, "M1", *ALL, route=FIRM) == [
+    assert partition.send("ACME-1", mass_cancel("M1", route=FIRM)) == [
         (Kind.ORDER_CANCELED, DESK), (Kind.ORDER_CANCELED, NONE), (Kind.MASS_CANCELED, FIRM),
     ]  # fmt: skip
 
@@ -123,8 +124,8 @@ def test_expiry_and_restatement_use_the_order_route() -> None:
 
 def test_resent_and_quarantined_requests_keep_their_route() -> None:
     partition = RoutedPartition()
-    order = NewOrder(SEQ_INDEX, 5, DESK, "A1", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, 990), UNITS)
-    payload = encode(PossDupRequest(None, 2, 0, True, order))
+    order = new_order("A1", BUY, quantity=10, price=990, route=DESK, sequence_index=SEQ_INDEX, msg_seq_num=5)
+    payload = encode(poss_dup_request(order, sending_time=2, poss_resend=True))
     ((_, accepted),) = partition.put_bytes("orders/ACME/ACME-1", payload)
     assert _routes_of(decode_tape(accepted)) == (Kind.ORDER_ACCEPTED, DESK)
     ((_, reject),) = partition.matcher.reject_quarantined(6, "orders/ACME/ACME-1", 1, 0, 0, payload)
@@ -137,7 +138,7 @@ def test_route_stays_with_an_order_until_it_is_terminal() -> None:
     for number in range(3):
         partition.enter("ACME-1", f"A{number}", BUY, 2, DESK)
     partition.enter("BOLT-1", "B1", SELL, 3)
-    partition.send("ACME-1", CancelOrder, "C1", "A1", None, "ALFA", BUY)
+    partition.send("ACME-1", cancel_order("C1", orig_cl_ord_id="A1"))
     partition.replace_bid("ACME-1", "R1", "A2", 1, FIRM)
     assert [(order.position, order.route) for order in book.orders()] == [(7, FIRM)]
     partition.enter("BOLT-1", "B2", SELL, 1)
@@ -147,7 +148,7 @@ def test_route_stays_with_an_order_until_it_is_terminal() -> None:
     ]
     partition.enter("BOLT-1", "B3", SELL, 2)
     assert partition.enter("ACME-1", "F1", BUY, 1, DESK) == [(Kind.ORDER_ACCEPTED, DESK), (Kind.TRADE, NONE, DESK)]
-    partition.send("ACME-1", NewOrder, "A4", OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 1, 980), UNITS, route=DESK)
+    partition.send("ACME-1", new_order("A4", BUY, quantity=1, price=980, route=DESK))
     assert partition.replace_bid("ACME-1", "R4", "A4", 1, FIRM) == [
         (Kind.ORDER_REPLACED, FIRM),
         (Kind.TRADE, NONE, FIRM),

@@ -4,13 +4,9 @@ from typing import Any
 
 import pytest
 
-from exchange.records.platform.epochs import RecordsLost
-from exchange.records.trading.operator_commands import InstrumentResumed, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import InstrumentResumed, KillScope
 from exchange.records.trading.order_entry import (
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
-    ReplaceOrder,
     SelfTradeMode,
 )
 from exchange.records.trading.reference_data import InstrumentDelisted
@@ -18,7 +14,16 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
 from exchange.runtime.times import DAY_NS
-from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    day_end_at,
+    instrument_set,
+    kill_switch_set,
+    new_order,
+    participant_set,
+    records_lost,
+    replace_order,
+)
 from tests.kit.symbol_partition import (
     BUY,
     DAY,
@@ -48,8 +53,18 @@ def send(
 ) -> list[Any]:  # fmt: skip
     """Send an order for ALFA. The first letter of its name selects the participant."""
     terms = OrderOptions(**options) if options else None
-    attributes = OrderAttributes(None, "ALFA", side, order_type, time_in_force, quantity, price, terms)
-    return market.put(stream_of(name), NewOrder(1, 1, b"", name, attributes, UNITS))
+    return market.put(
+        stream_of(name),
+        new_order(
+            name,
+            side,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            options=terms,
+        ),
+    )
 
 
 def amend(
@@ -58,8 +73,14 @@ def amend(
 ) -> list[Any]:  # fmt: skip
     """Replace the order whose name lacks the last character of `name`."""
     terms = OrderOptions(**options) if options else None
-    request = ReplaceOrder(
-        1, 1, b"", name, name[:-1], None, "ALFA", None, side, order_type, time_in_force, quantity, None, UNITS, terms
+    request = replace_order(
+        name,
+        orig_cl_ord_id=name[:-1],
+        side=side,
+        quantity=quantity,
+        order_type=order_type,
+        time_in_force=time_in_force,
+        options=terms,
     )
     return market.put(stream_of(name), request)
 
@@ -311,7 +332,7 @@ def test_a_participants_mode_applies_at_once_to_its_earlier_stops_and_orders() -
     send(market, "B1", SELL, 1, 100)
     triggered = send(market, "C1", BUY, 1, 100)
     assert (triggered[-1].cl_ord_id, triggered[-1].reason) == ("A2", CancelReason.SELF_TRADE)
-    reprice = ReplaceOrder(1, 1, b"", "A4", "A3", None, "ALFA", None, BUY, LIMIT, None, None, 101, UNITS, None)
+    reprice = replace_order("A4", orig_cl_ord_id="A3", price=101)
     assert market.put("orders/ACME/ACME-2", reprice)[-1].reason is CancelReason.SELF_TRADE
     market.put("refdata", participant_set("ACME"))
     assert trades(send(market, "A5", BUY, 1, 101)) == [("A1", "A5", 101, 1)]
@@ -357,8 +378,8 @@ def test_canceled_gtd_orders_do_not_accumulate() -> None:
 @pytest.mark.parametrize(
     ("stream", "record"),
     [
-        ("operator", KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "jane", "test")),
-        ("operator", RecordsLost("ada", "test", 0, 0, 0)),
+        ("operator", kill_switch_set(KillScope.PARTICIPANT, "DUNE", why="test")),
+        ("operator", records_lost(why="test")),
         ("refdata", instrument_set("ALFA", (5, 2, 1, 0), 100)),
         ("refdata", InstrumentDelisted("ALFA", moved_to="sym-2")),
     ],

@@ -6,24 +6,31 @@ from typing import Any
 import pytest
 
 from exchange.matching.handlers import credit
-from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading import scripts
 from exchange.records.trading.credit import RecallBudget
-from exchange.records.trading.operator_commands import CancelOnBehalf, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import CancelOnBehalf, KillScope
 from exchange.records.trading.order_entry import (
-    MassCancel,
-    MassStatusRequest,
     OrdStatus,
-    PossDupRequest,
-    SessionConnected,
     SessionDisconnected,
     TimeInForce,
 )
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
 from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
-from tests.kit.records import day_end_at, instrument_set, new_order, participant_set
-from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL
+from tests.kit.records import (
+    day_end_at,
+    fill_order,
+    instrument_set,
+    kill_switch_set,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    participant_set,
+    poss_dup_request,
+    records_lost,
+    session_connected,
+)
+from tests.kit.symbol_partition import BUY, GTC, IOC, SELL
 
 POSITION = 9
 """That of the order A in the fixture `market`."""
@@ -33,7 +40,7 @@ POSITION = 9
 def market() -> CreditMarket:
     """Return a market in which the order A waits for 10.00 USD."""
     market = CreditMarket()
-    market.put(ORDERS, SessionConnected(1, 1, 1, "gateway-1", 1, True, 0, False))
+    market.put(ORDERS, session_connected(cancels=True))
     assert (market.enter("A", BUY, 11, 1000), market.requests()) == ([], [("USD", 1000)])
     return market
 
@@ -84,12 +91,12 @@ def test_short_grant_does_not_reject_an_order_that_is_younger_than_its_request(m
         (lambda market: market.cancel("DUNE-2", "X", "A", BUY), "REQUESTED"),
         (lambda market: market.put("operator", CancelOnBehalf(POSITION, "jane", "")), "OPERATOR"),
         (
-            lambda market: market.put(ORDERS, MassCancel(1, 2, b"", "X", 7, None, None, False, ("sym-1",))),
+            lambda market: market.put(ORDERS, mass_cancel("X", msg_seq_num=2)),
             "MASS_CANCEL",
         ),
-        (lambda market: market.put("operator", KillSwitchSet(KillScope.VENUE, "", True, "jane", "")), "KILL_SWITCH"),
+        (lambda market: market.put("operator", kill_switch_set(KillScope.VENUE)), "KILL_SWITCH"),
         (lambda market: market.put(ORDERS, SessionDisconnected(1, 2, 1, True)) + market.tick(), "CANCEL_ON_DISCONNECT"),
-        (lambda market: market.put("operator", RecordsLost("ada", "test", 0, 0, 0)), "DATA_LOST"),
+        (lambda market: market.put("operator", records_lost(why="test")), "DATA_LOST"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA")), "DELISTED"),
         (lambda market: market.put("refdata", InstrumentDelisted("ALFA", settlement_price="1")), "DELISTED"),
         (lambda market: market.put("refdata", ResultAnnounced("ALFA", "1", 2**62)), "CONTRACT_CLOSED"),
@@ -141,9 +148,9 @@ def test_order_counts_as_open_only_once(market: CreditMarket) -> None:
 
 
 def test_status_is_pending_new(market: CreditMarket) -> None:
-    order = new_order(1, 1, "A", None, "ALFA", BUY, LIMIT, DAY, 11, 1000)
-    (resent,) = market.put(ORDERS, PossDupRequest(None, market.now, 0, True, order))
-    listed, _ = market.put(ORDERS, MassStatusRequest(1, 2, b"", "X", 7, None, None, False, ("sym-1",)))
+    order = new_order("A", BUY, quantity=11, price=1000)
+    (resent,) = market.put(ORDERS, poss_dup_request(order, sending_time=market.now, poss_resend=True))
+    listed, _ = market.put(ORDERS, mass_status_request("X", msg_seq_num=2))
     assert {each.ord_status for each in (resent, listed, market.status("DUNE-1", "A", BUY))} == {OrdStatus.PENDING_NEW}
     assert texts(market.put(ORDERS, order)) == ["DUPLICATE_CL_ORD_ID"]
     assert texts(market.grant(1000)) == ["Accepted A"]
@@ -184,7 +191,7 @@ def test_turning_the_check_off_releases_everything(market: CreditMarket) -> None
 
 def test_script_cannot_fill_a_parked_order(market: CreditMarket) -> None:
     market.put("refdata", participant_set(scripts.COUNTERPARTY))
-    fill = scripts.FillOrder("DUNE", POSITION, b"", None, 11, 1000)
+    fill = fill_order("DUNE", order_position=POSITION, quantity=11, price=1000)
     assert texts(market.put(scripts.STREAM, fill)) == ["UNKNOWN_ORDER"]
     assert market.status("DUNE-1", "A", BUY).ord_status is OrdStatus.PENDING_NEW
     assert texts(market.grant(1000)) == ["Accepted A"]
@@ -232,7 +239,7 @@ def test_cl_ord_id_of_a_parked_replace_is_in_use_and_identifies_the_order(replac
         *replacing.order("DUNE-1", "B", SELL, 1, 2000),
         *replacing.cancel("DUNE-1", "B", "A", BUY),
         *replacing.replace("DUNE-1", "B", "A", BUY, 1, 1000),
-        *replacing.put(ORDERS, MassCancel(1, 2, b"", "B", 7, None, None, False, ("sym-1",))),
+        *replacing.put(ORDERS, mass_cancel("B", msg_seq_num=2)),
     ]
     assert [each.reject_reason.name for each in duplicates] == ["DUPLICATE_CL_ORD_ID"] * 4
     assert texts([replacing.status("DUNE-1", "B", BUY)]) == ["Status A"]
@@ -243,7 +250,7 @@ def test_kill_switch_of_its_session_rejects_a_parked_replace() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 5, 1000)
     market.replace("DUNE-2", "B", "A", BUY, 11, 1000)
-    market.put("operator", KillSwitchSet(KillScope.SESSION, "DUNE-2", True, "jane", ""))
+    market.put("operator", kill_switch_set(KillScope.SESSION, "DUNE-2"))
     assert texts(market.grant(1000)) == ["KILL_SWITCH"]
 
 

@@ -6,13 +6,12 @@ from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
-    KillSwitchSet,
 )
 from exchange.records.trading.order_entry import OrdStatus
 from exchange.records.trading.rules import Rules
 from exchange.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import participant_set
+from tests.kit.records import kill_switch_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, SELL
 
 FILLED = ["Triggered A", "Trade far/A 10@2500"]
@@ -113,7 +112,7 @@ def test_canceled_stop_delays_nothing(market: CreditMarket) -> None:
 
 
 def test_kill_switch_cancels_it(market: CreditMarket) -> None:
-    switch = KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "jane", "")
+    switch = kill_switch_set(KillScope.PARTICIPANT, "DUNE")
     assert texts(market.put("operator", switch))[0] == "KILL_SWITCH A"
     assert market.grant(15_000) == []
 

@@ -5,22 +5,23 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from exchange.records.platform.epochs import RecordsLost
 from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.order_entry import (
     DisconnectCompleted,
-    InvalidOrder,
-    InvalidReplace,
-    NewOrder,
-    OrderAttributes,
-    PossDupRequest,
-    ReplaceOrder,
-    SessionConnected,
     SessionDisconnected,
 )
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from exchange.records.trading.trade_tape import OrderRejected, OrderStatus
-from tests.kit.records import UNITS
+from tests.kit.records import (
+    UNITS,
+    invalid_order,
+    invalid_replace,
+    new_order,
+    poss_dup_request,
+    records_lost,
+    replace_order,
+    session_connected,
+)
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL, SEQ_INDEX, SymbolPartition, outcomes
 
 SECOND = 1_000_000_000
@@ -44,22 +45,28 @@ class ResendPartition(SymbolPartition):
         """Resend a request first sent `age` nanoseconds ago. `ahead` is the member clock's lead over the venue's."""
         now = self.now + ahead
         orig_sending_time = None if age is None else now - age
-        record = PossDupRequest(orig_sending_time, now, stale_after, poss_resend, request)
+        record = poss_dup_request(
+            request,
+            orig_sending_time=orig_sending_time,
+            sending_time=now,
+            stale_after=stale_after,
+            poss_resend=poss_resend,
+        )
         return self.put("orders/ACME/ACME-1", record)
 
     def make_order(self, cl_ord_id: str, price: int = 980) -> Any:
-        return NewOrder(
-            SEQ_INDEX,
-            self.next_position,
-            b"",
-            cl_ord_id,
-            OrderAttributes(None, "ALFA", BUY, LIMIT, DAY, 10, price),
-            UNITS,
+        return new_order(
+            cl_ord_id, BUY, quantity=10, price=price, sequence_index=SEQ_INDEX, msg_seq_num=self.next_position
         )
 
     def make_replace(self, cl_ord_id: str) -> Any:
-        return ReplaceOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 995, UNITS
+        return replace_order(
+            cl_ord_id,
+            orig_cl_ord_id="A1",
+            quantity=10,
+            price=995,
+            sequence_index=SEQ_INDEX,
+            msg_seq_num=self.next_position,
         )
 
 
@@ -80,7 +87,7 @@ def test_resent_request_is_rejected_only_if_stale() -> None:
 @pytest.mark.parametrize(("ahead", "extra_age"), [(0, 0), (5 * SECOND, 0), (0, 1)])
 def test_order_first_sent_before_cancel_on_disconnect_is_stale(ahead: int, extra_age: int) -> None:
     partition = ResendPartition()
-    partition.put("orders/ACME/ACME-1", SessionConnected(SEQ_INDEX, 4, 1, "gateway-1", 1, True, 0, False))
+    partition.put("orders/ACME/ACME-1", session_connected(cancels=True, sequence_index=SEQ_INDEX, msg_seq_num=4))
     partition.put("orders/ACME/ACME-1", SessionDisconnected(SEQ_INDEX, 4, 1, True))
     canceled_at = partition.now
     assert outcomes(partition.tick()) == ["OrderCanceled", "ConnectionStateReported"]
@@ -94,14 +101,18 @@ def test_order_first_sent_before_cancel_on_disconnect_is_stale(ahead: int, extra
         RejectReason.STALE_ORDER
     ]
     later = partition.resend(partition.make_order("A2"), since_cancel() - 1, ahead=ahead)
-    other = partition.put("orders/ACME/ACME-2", PossDupRequest(1, 2, 0, False, partition.make_order("A3")))
+    other = partition.put(
+        "orders/ACME/ACME-2", poss_dup_request(partition.make_order("A3"), orig_sending_time=1, sending_time=2)
+    )
     assert (outcomes(later), outcomes(other)) == (["OrderAccepted"], ["OrderAccepted"])
     assert outcomes(partition.resend(partition.make_order("A4"), None, poss_resend=True)) == ["OrderAccepted"]
 
 
 def test_delayed_disconnect_completion_does_not_make_later_orders_stale() -> None:
     partition = ResendPartition()
-    partition.put("orders/ACME/ACME-1", SessionConnected(SEQ_INDEX, 4, 2, "gateway-1", 1, True, 0, False))
+    partition.put(
+        "orders/ACME/ACME-1", session_connected(fencing_token=2, cancels=True, sequence_index=SEQ_INDEX, msg_seq_num=4)
+    )
     partition.delay = 60 * SECOND
     requested_at = partition.now - partition.delay
     completed = partition.put("orders/ACME/ACME-1", DisconnectCompleted(SEQ_INDEX, 4, 1, False))
@@ -145,15 +156,15 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
     partition.order("ACME-1", "X1", BUY, 0, 990)
 
     def make_unadmitted(cl_ord_id: str) -> Any:
-        return InvalidOrder(SEQ_INDEX, partition.next_position, b"", cl_ord_id, None, "ALFA", BUY, reject_reason, "")
+        return invalid_order(cl_ord_id, reject_reason, sequence_index=SEQ_INDEX, msg_seq_num=partition.next_position)
 
     (status,) = partition.resend(make_unadmitted("A1"), 99 * SECOND, poss_resend=True)
     assert isinstance(status, OrderStatus)
     assert (status.cl_ord_id, status.ord_status, status.leaves_qty) == ("A1", 0, 10)
     for cl_ord_id, poss_resend in (("A1", False), ("X1", True), ("A2", True), ("A2", False)):
         assert rejections(partition.resend(make_unadmitted(cl_ord_id), 99 * SECOND, poss_resend)) == [reject_reason]
-    replacement = InvalidReplace(
-        SEQ_INDEX, partition.next_position, b"", "A2", "A1", None, "ALFA", BUY, reject_reason, ""
+    replacement = invalid_replace(
+        "A2", reject_reason, orig_cl_ord_id="A1", sequence_index=SEQ_INDEX, msg_seq_num=partition.next_position
     )
     assert partition.resend(replacement, 99 * SECOND)[0].reject_reason == reject_reason
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]
@@ -176,7 +187,9 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
 )
 def test_malformed_poss_dup_request_is_rejected(changes: dict[str, Any]) -> None:
     partition = ResendPartition()
-    record = structs.replace(PossDupRequest(1, 2, 0, False, partition.make_order("A9")), **changes)
+    record = structs.replace(
+        poss_dup_request(partition.make_order("A9"), orig_sending_time=1, sending_time=2), **changes
+    )
     assert outcomes(partition.put("orders/ACME/ACME-1", record)) == ["InputRejected"]
 
 
@@ -184,7 +197,7 @@ def test_accepted_loss_halts_cancels_and_makes_earlier_orders_stale() -> None:
     partition = ResendPartition()
     partition.halt("BETA")
     lost_at = partition.now
-    closed = partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
+    closed = partition.put("operator", records_lost())
     assert outcomes(closed) == ["InstrumentStateChanged", "OrderCanceled"]
     assert (closed[0].symbol, closed[0].phase.name, closed[1].ends_event) == ("ALFA", "HALTED", True)
     partition.restart()
@@ -200,7 +213,7 @@ def test_cancel_while_time_was_ahead_does_not_make_later_orders_stale() -> None:
     partition = ResendPartition()
     partition.time_offset = 600 * SECOND
     partition.put("orders/ACME/ACME-1", DisconnectCompleted(SEQ_INDEX, 4, 1, False))
-    partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, 0))
+    partition.put("operator", records_lost())
     partition.resume()
     previous_time, partition.time_offset = partition.now, 0
     partition.put("_time", ClockAccepted(previous_time, "ada", ""))

@@ -6,12 +6,12 @@ import pytest
 
 from exchange.matching.handlers import stops
 from exchange.records.platform.epochs import EpochBegan
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
 from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, at
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import UNITS, calendar_set, instrument_set, new_order
+from tests.kit.records import UNITS, bust_trade, calendar_set, instrument_set, new_order
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL
 
 AUCTION_S = 360
@@ -47,7 +47,7 @@ class BandedVenue(Venue):
         """Return the lowest offer and the highest bid that are accepted, from the texts of two rejects."""
         details = []
         for side, price in ((SELL, 1), (BUY, 10**6)):
-            order = new_order(1, 1, f"P{self.next_position}", None, "ALFA", side, LIMIT, DAY, 1, price)
+            order = new_order(f"P{self.next_position}", side, quantity=1, price=price)
             (reject,) = self.put("orders/ACME/ACME-1", order)
             details.append(reject.detail.partition("allowed: ")[2])
         assert details[0] == details[1]
@@ -208,9 +208,9 @@ def test_bust_goes_back_to_the_new_reference_price() -> None:
     venue.trade(100)
     venue.change(reference_ticks=200)
     first, second = venue.trade(220), venue.trade(230)
-    venue.send("operator", AmendTrade(second, 1, None, "0", "ana", ""))
+    venue.send("operator", bust_trade(second, who="ana"))
     assert venue.find_limits() == (209, 231)
-    venue.send("operator", AmendTrade(first, 1, None, "0", "ana", ""))
+    venue.send("operator", bust_trade(first, who="ana"))
     assert venue.find_limits() == (160, 240)
 
 

@@ -28,13 +28,8 @@ from exchange.records.trading.operator_commands import (
     PhaseSet,
 )
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidReplace,
     OrderOptions,
     OrderType,
-    PossDupRequest,
-    RefusedReplace,
-    ReplaceOrder,
     TimeInForce,
     order_stream,
 )
@@ -53,7 +48,17 @@ from exchange.records.trading.trade_tape import (
     TradeHalf,
 )
 from exchange.runtime.times import SECOND_NS
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set
+from tests.kit.records import (
+    cancel_order,
+    instrument_set,
+    new_order,
+    participant_set,
+    phase_set,
+    poss_dup_request,
+    refuse,
+    replace_order,
+    without_terms,
+)
 from tests.kit.symbol_partition import BUY, DAY, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, EmptyPartition
 
 FAIR_PRICE = 10_000
@@ -251,8 +256,19 @@ class Flow:
     def send_order(self, order: SentOrder, time_in_force: int, stop_price: int = 0) -> None:
         order.is_waiting_stop = stop_price > 0
         options = OrderOptions(stop_price=stop_price) if stop_price else None
-        terms = order.side, order.order_type, time_in_force, order.total, order.price, options
-        self.send(order, new_order(SEQ_INDEX, 1, order.cl_ord_id, None, "ALFA", *terms))
+        self.send(
+            order,
+            new_order(
+                order.cl_ord_id,
+                order.side,
+                quantity=order.total,
+                price=order.price,
+                order_type=order.order_type,
+                time_in_force=time_in_force,
+                options=options,
+                sequence_index=SEQ_INDEX,
+            ),
+        )
 
     def build_ladder(self) -> None:
         """Enter bids and sell stops 3 % apart, so that each stop sets off the next."""
@@ -270,29 +286,41 @@ class Flow:
         """Replace an order by the ClOrdID that was last sent. Every other replace is delayed or not admitted."""
         if (order := self.pick_order()) is None:
             return
-        ids = self.next_id(), order.cl_ord_id, None
-        order.cl_ord_id, order.total = ids[0], self.choice.choice((1, order.total // 2 + 1, order.total + 5))
+        orig_cl_ord_id = order.cl_ord_id
+        order.cl_ord_id, order.total = self.next_id(), self.choice.choice((1, order.total // 2 + 1, order.total + 5))
         if order.price is not None and self.one_in(2):
             self.type_price(order)
-        head = SEQ_INDEX, 1, b"", *ids, "ALFA"
-        request = ReplaceOrder(*head, None, order.side, order.order_type, None, order.total, order.price, UNITS)
+        request = replace_order(
+            order.cl_ord_id,
+            orig_cl_ord_id=orig_cl_ord_id,
+            side=order.side,
+            quantity=order.total,
+            price=order.price,
+            order_type=order.order_type,
+            sequence_index=SEQ_INDEX,
+        )
         match self.choice.randrange(6):
             case 0:
                 self.partition.delay = 2 * SECOND_NS
             case 1:
                 now = self.partition.now
-                request = PossDupRequest(now - 9 * SECOND_NS, now, SECOND_NS, False, request)
+                request = poss_dup_request(
+                    request, orig_sending_time=now - 9 * SECOND_NS, sending_time=now, stale_after=SECOND_NS
+                )
             case 2:
-                refusal = *head, order.side, self.choice.choice(GATEWAY_REFUSALS), ""
+                refusal = refuse(request, self.choice.choice(GATEWAY_REFUSALS))
                 has_terms = self.rules >= Rules.RELEASE_1_5
-                request = RefusedReplace(*refusal, request) if has_terms else InvalidReplace(*refusal)
+                request = refusal if has_terms else without_terms(refusal)
         self.send(order, request)
         self.partition.delay = 0
 
     def cancel(self, order: SentOrder | None = None) -> None:
         if order := order or self.pick_order():
             order.was_canceled = True
-            self.send(order, CancelOrder(SEQ_INDEX, 1, b"", self.next_id(), order.cl_ord_id, None, "ALFA", order.side))
+            self.send(
+                order,
+                cancel_order(self.next_id(), orig_cl_ord_id=order.cl_ord_id, side=order.side, sequence_index=SEQ_INDEX),
+            )
 
     def withdraw(self) -> None:
         """Cancel most orders, because a mistyped price does its harm in a thin book."""
@@ -313,10 +341,10 @@ class Flow:
         elif self.one_in(5):
             command = InstrumentHalted("ALFA", "jane", "")
         elif self.checker.phase is not TradingPhase.CONTINUOUS and self.one_in(2):
-            command = PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", "")
+            command = phase_set(TradingPhase.CONTINUOUS)
         else:
             phase = self.choice.choice(OPERATOR_PHASES)
-            command = PhaseSet("ALFA", phase, AUCTION_S if phase.is_auction else 0, "jane", "")
+            command = phase_set(phase, duration_s=AUCTION_S if phase.is_auction else 0)
         self.tick()  # so that no deadline passes in the command's record
         self.checker.apply(command, None, self.partition.put("operator", command))
 

@@ -8,10 +8,7 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.operator_commands import PhaseSet
 from exchange.records.trading.order_entry import (
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
     OrderType,
     SelfTradeMode,
@@ -28,8 +25,8 @@ from exchange.records.trading.trade_tape import (
     OrderReduced,
     Trade,
 )
-from tests.kit.records import UNITS, instrument_set, participant_set
-from tests.kit.symbol_partition import BUY, DAY, SELL, SEQ_INDEX, EmptyPartition
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, phase_set
+from tests.kit.symbol_partition import BUY, SELL, SEQ_INDEX, EmptyPartition
 
 MODES = {
     "newest": SelfTradeMode.CANCEL_NEWEST,
@@ -63,13 +60,18 @@ class ExampleMarket(EmptyPartition):
             max_floor=int(extras.get("peak", 0)),
             self_trade_mode=MODES.get(extras.get("stp", "")),
         )
-        attributes = OrderAttributes(
-            None, "ALFA", BUY if side == "buy" else SELL, order_type, DAY, int(quantity),
-            int(price) if price.isdigit() else None, None if options == OrderOptions() else options,
-        )  # fmt: skip
+        order = new_order(
+            name,
+            BUY if side == "buy" else SELL,
+            quantity=int(quantity),
+            price=int(price) if price.isdigit() else None,
+            order_type=order_type,
+            options=None if options == OrderOptions() else options,
+            sequence_index=SEQ_INDEX,
+        )
         owner = extras.get("owner", f"FIRM{name}")
         self.put("refdata", participant_set(owner))
-        tape = self.put(order_stream(owner, f"{owner}-1"), NewOrder(SEQ_INDEX, 1, b"", name, attributes, UNITS))
+        tape = self.put(order_stream(owner, f"{owner}-1"), order)
         assert isinstance(tape[0], OrderAccepted), tape
         self.restart()
         return tape
@@ -170,7 +172,7 @@ AUCTIONS = {
 def test_auction_has_the_published_result(name: str) -> None:
     buys, sells, reference_price, price, volume, surplus, buys_get, sells_get = AUCTIONS[name]
     market = ExampleMarket(reference_price)
-    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("operator", phase_set(TradingPhase.OPENING_AUCTION))
     for side, orders in (("buy", buys), ("sell", sells)):
         for number, terms in enumerate(orders.split()):
             market.enter(f"{side}{number} {side} {terms}")
@@ -180,7 +182,7 @@ def test_auction_has_the_published_result(name: str) -> None:
         if isinstance(record, AuctionIndicated)
     ]
     assert indicated == [(price, volume, surplus)] or (price is None and indicated == [])
-    tape = market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))
+    tape = market.put("operator", phase_set(TradingPhase.CONTINUOUS))
     trades = [record for record in tape if isinstance(record, Trade) and record.is_auction]
     assert {trade.price for trade in trades} == {price} - {None}
     assert sum(trade.quantity for trade in trades) == volume

@@ -6,7 +6,8 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import CancelOrder, MassCancel, SessionDisconnected
+from exchange.records.trading.order_entry import SessionDisconnected
+from tests.kit.records import cancel_order, mass_cancel
 from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
 
 ORDERS = "orders/ACME/ACME-1"
@@ -19,9 +20,9 @@ def quarantine(stream: str, payload: bytes) -> list[Any]:
 
 
 def test_cancels_are_rejected_with_the_state_of_their_orders() -> None:
-    (single,) = quarantine(ORDERS, encode(CancelOrder(1, 1, b"", "\xff", "A", None, "ALFA", BUY)))
+    (single,) = quarantine(ORDERS, encode(cancel_order("\xff", orig_cl_ord_id="A")))
     assert (single.reject_reason.name, single.order_position, single.ord_status.name) == ("QUARANTINED", 5, "NEW")
-    (mass,) = quarantine(ORDERS, encode(MassCancel(1, 1, b"", "M", 7, None, None, False, ("sym-1",))))
+    (mass,) = quarantine(ORDERS, encode(mass_cancel("M")))
     assert (mass.reject_reason.name, mass.orders) == ("QUARANTINED", 0)
 
 
@@ -32,8 +33,8 @@ def test_cancels_are_rejected_with_the_state_of_their_orders() -> None:
         ("clock", b"?", ["InputRejected"]),
         (ORDERS, b"", ["InputRejected"]),
         (ORDERS, encode(SessionDisconnected(1, 1, 1, True)), ["InputRejected"]),
-        (ORDERS, encode(CancelOrder(1, 1, b"", "\u0100", "A", None, "ALFA", BUY)), ["InputRejected"]),
-        ("orders/ACME/", encode(CancelOrder(1, 1, b"", "X", "A", None, "ALFA", BUY)), ["InputRejected"]),
+        (ORDERS, encode(cancel_order("\u0100", orig_cl_ord_id="A")), ["InputRejected"]),
+        ("orders/ACME/", encode(cancel_order("X", orig_cl_ord_id="A")), ["InputRejected"]),
     ],
 )
 def test_record_that_no_session_can_receive_is_rejected_as_input(

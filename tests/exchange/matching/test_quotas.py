@@ -5,15 +5,13 @@ from typing import Any
 import pytest
 
 from exchange.records.trading.order_entry import (
-    MassCancel,
     MassScope,
-    MassStatusRequest,
     ScopedStatusRequest,
     SelfTradeMode,
 )
 from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import Venue, stream_of
-from tests.kit.records import new_order, participant_set
+from tests.kit.records import mass_cancel, mass_status_request, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, LIMIT, SELL, outcomes
 
 SECOND = 1_000_000_000
@@ -42,7 +40,7 @@ class LimitedVenue(Venue):
 
     def list_orders(self, payer: str | None = None, scope: int = MassScope.ALL) -> tuple[int, str]:
         """Send ACME's mass status request. Return the number of listed orders and the detail of its reject."""
-        request = MassStatusRequest(1, 1, b"", "M", scope, None, None, True, ("sym-1",), payer=payer)
+        request = mass_status_request("M", scope=scope, whole_participant=True, payer=payer)
         *listed, response = self.put(stream_of("A"), request)
         self.restart()
         return len(listed), response.detail
@@ -67,7 +65,7 @@ def test_participant_without_quota_can_cancel() -> None:
     venue.set_quota()
     venue.rest_offers(2)
     assert venue.cancel("R0", SELL) == ["REQUESTED R0"]
-    request = MassCancel(1, 1, b"", "M", 7, None, None, False, ("sym-1",))
+    request = mass_cancel("M")
     assert outcomes(venue.put(stream_of("A"), request)) == ["OrderCanceled", "MassCanceled"]
 
 
@@ -162,10 +160,10 @@ def test_search_for_own_orders_before_a_volatility_auction_is_bounded() -> None:
 def test_mass_status_is_charged_less_for_the_orders_outside_its_scope() -> None:
     venue = LimitedVenue()
     venue.rest_offers(40)
-    venue.put("orders/ACME/ACME-2", new_order(1, 1, "A", None, "ALFA", SELL, LIMIT, DAY, 1, 200))
+    venue.put("orders/ACME/ACME-2", new_order("A", SELL, quantity=1, price=200))
     venue.cancel("R0", SELL)
     venue.set_quota()
-    request = MassStatusRequest(1, 1, b"", "M", MassScope.ALL, None, None, True, ("sym-1",))
+    request = mass_status_request("M", whole_participant=True)
     venue.put(stream_of("A"), ScopedStatusRequest((), ("ACME-2",), request))
     assert venue.list_orders() == (0, "records_per_s is 1; retry in 2751 ms")  # the request, 1 listed and 39 others
 

@@ -7,15 +7,11 @@ import pytest
 from msgspec import structs
 
 from exchange.matching import cl_ord_ids
-from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidReplace,
     OrderOptions,
     OrderType,
     OrdStatus,
-    PossDupRequest,
-    RefusedReplace,
     ReplaceOrder,
     TimeInForce,
 )
@@ -26,7 +22,18 @@ from exchange.records.trading.rules import Rules
 from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
-from tests.kit.records import UNITS, instrument_set, participant_set
+from tests.kit.records import (
+    UNITS,
+    cancel_order,
+    instrument_set,
+    invalid_replace,
+    kill_switch_set,
+    participant_set,
+    phase_set,
+    poss_dup_request,
+    refuse,
+    replace_order,
+)
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, MARKET, SELL
 
 GTD, STOP_LIMIT = TimeInForce.GOOD_TILL_DATE, OrderType.STOP_LIMIT
@@ -44,14 +51,16 @@ def build_replace(
     time_in_force: int | None = None,
     **options: Any,
 ) -> ReplaceOrder:
-    terms = order_type, time_in_force, quantity, price, UNITS, OrderOptions(**options) if options else None
-    return ReplaceOrder(1, 1, b"", name, of, None, "ALFA", None, side, *terms)
-
-
-def refuse(replace: ReplaceOrder, reason: RejectReason = RejectReason.THROTTLED) -> RefusedReplace:
-    """Return the record of a gateway that does not admit a replace."""
-    ids = replace.cl_ord_id, replace.orig_cl_ord_id, replace.order_position
-    return RefusedReplace(1, 1, b"", *ids, replace.symbol, replace.side, reason, "", replace)
+    return replace_order(
+        name,
+        orig_cl_ord_id=of,
+        side=side,
+        quantity=quantity,
+        price=price,
+        order_type=order_type,
+        time_in_force=time_in_force,
+        options=OrderOptions(**options) if options else None,
+    )
 
 
 def send_late(venue: Venue, replace: ReplaceOrder, delay_ns: int = 4 * SECOND_NS) -> list[str]:
@@ -77,8 +86,16 @@ REFUSALS = [
     ("THROTTLED", refuse_in_gateway(RejectReason.THROTTLED)),
     ("GATE_CLOSED", refuse_in_gateway(RejectReason.GATE_CLOSED)),
     ("STALE_ORDER", refuse_in_gateway(RejectReason.STALE_ORDER)),
-    ("STALE_ORDER", lambda venue, replace: venue.send(ACME, PossDupRequest(1, 3, 1, False, replace))),
-    ("THROTTLED", lambda venue, replace: venue.send(ACME, PossDupRequest(1, 1, 0, False, refuse(replace)))),
+    (
+        "STALE_ORDER",
+        lambda venue, replace: venue.send(
+            ACME, poss_dup_request(replace, orig_sending_time=1, sending_time=3, stale_after=1)
+        ),
+    ),
+    (
+        "THROTTLED",
+        lambda venue, replace: venue.send(ACME, poss_dup_request(refuse(replace), orig_sending_time=1, sending_time=1)),
+    ),
     ("THROTTLED", send_beyond_quota),
     ("LATE_ORDER", send_late),
     ("CLOCK_NOT_ACCEPTED", lambda venue, replace: send_late(venue, replace, -1_000 * DAY_NS)),
@@ -180,7 +197,7 @@ def test_refusal_cannot_leave_an_order_below_the_minimum() -> None:
 
 @pytest.mark.parametrize(("reason", "outcome"), [("THROTTLED", ["REPLACE_REFUSED A"]), ("PRICE_OFF_TICK", [])])
 def test_refused_replace_with_unreadable_terms_cancels(venue: Venue, reason: str, outcome: list[str]) -> None:
-    invalid = InvalidReplace(1, 1, b"", "G", "A", None, "ALFA", SELL, RejectReason[reason], "")
+    invalid = invalid_replace("G", RejectReason[reason], orig_cl_ord_id="A", side=SELL)
     assert venue.send(ACME, invalid) == [reason, *outcome]
 
 
@@ -225,7 +242,7 @@ def test_chain_of_replaces_continues_through_refused_ones(venue: Venue) -> None:
 
 def test_late_cancel_learns_that_the_refusal_has_canceled_the_order(venue: Venue) -> None:
     venue.send(ACME, refuse(build_replace(1_000, 113)))
-    (reject,) = venue.put(ACME, CancelOrder(1, 1, b"", "F", "G", None, "ALFA", SELL))
+    (reject,) = venue.put(ACME, cancel_order("F", orig_cl_ord_id="G", side=SELL))
     assert (reject.reject_reason, reject.ord_status) == (RejectReason.ORDER_ENDED, OrdStatus.CANCELED)
 
 
@@ -251,12 +268,12 @@ def test_latest_rejected_replace_of_a_live_order_outlasts_any_number_of_others(
 
 OTHER_SESSION = "orders/ACME/ACME-2"
 SAFE_MODE = "refdata", SafeModeSet(True, "ana", "")
-KILL_SWITCH = "operator", KillSwitchSet(KillScope.SESSION, "ACME-2", True, "ana", "")
+KILL_SWITCH = "operator", kill_switch_set(KillScope.SESSION, "ACME-2", who="ana")
 OBSTACLES = {
     "SAFE_MODE": SAFE_MODE,
     "KILL_SWITCH": KILL_SWITCH,
     "INSTRUMENT_HALTED": ("operator", InstrumentHalted("ALFA", "ana", "")),
-    "MARKET_CLOSED": ("operator", PhaseSet("ALFA", TradingPhase.CLOSED, 0, "ana", "")),
+    "MARKET_CLOSED": ("operator", phase_set(TradingPhase.CLOSED, who="ana")),
     "NOTIONAL_TOO_LARGE": ("refdata", participant_set("ACME", max_notional="1")),
     "NOTIONAL_TOO_SMALL": ("refdata", instrument_set("ALFA", UNITS, 2**62, min_notional="9000")),
     "QUANTITY_TOO_LARGE": ("refdata", instrument_set("ALFA", UNITS, 1_000)),
@@ -270,7 +287,7 @@ def test_retreat_that_meets_a_state_or_a_limit_cancels_the_order(venue: Venue, r
     venue.send(*OBSTACLES[reason])
     assert venue.send(OTHER_SESSION, build_replace(1_001, 99, name="G1")) == [reason]
     retreat = build_replace(1_001, 101, name="G2", of="G1")
-    request = PossDupRequest(1, 1, 0, False, retreat) if is_resent else retreat
+    request = poss_dup_request(retreat, orig_sending_time=1, sending_time=1) if is_resent else retreat
     assert venue.send(OTHER_SESSION, request) == [reason, "REPLACE_REFUSED A"]
 
 
@@ -311,7 +328,7 @@ def test_reduction_in_safe_mode_is_rejected_and_lowers_the_order(venue: Venue) -
 @pytest.mark.parametrize(
     "wrong",
     [
-        InvalidReplace(1, 1, b"", "G", "A", None, "ALFA", SELL, RejectReason.PRICE_OFF_TICK, ""),
+        invalid_replace("G", RejectReason.PRICE_OFF_TICK, orig_cl_ord_id="A", side=SELL),
         build_replace(0, 113),
         build_replace(2_000, 113, order_type=MARKET),
         build_replace(2_000, 113, time_in_force=IOC),

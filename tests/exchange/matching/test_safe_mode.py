@@ -6,13 +6,12 @@ from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
-    KillSwitchSet,
 )
 from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.reference_data import SafeModeSet
 from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
-from tests.kit.records import calendar_set
+from tests.kit.records import calendar_set, kill_switch_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, CreditPartition, trades
 
 ENTER, LEAVE = SafeModeSet(True), SafeModeSet(False)
@@ -93,7 +92,7 @@ def test_leaving_lifts_no_halt_and_no_kill_switch() -> None:
     venue.send("refdata", ENTER)
     venue.tick_at(11)
     venue.send("operator", HALT)
-    assert venue.send("operator", KillSwitchSet(KillScope.SESSION, "BOLT-1", True, "ana", ""))[0] == "KILL_SWITCH b"
+    assert venue.send("operator", kill_switch_set(KillScope.SESSION, "BOLT-1", who="ana"))[0] == "KILL_SWITCH b"
     assert venue.send("refdata", LEAVE) == []
     assert venue.order("C", BUY, 1, 100) + venue.order("d", BUY, 1, 100) == ["INSTRUMENT_HALTED", "KILL_SWITCH"]
 

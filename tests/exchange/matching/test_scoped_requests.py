@@ -6,16 +6,11 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import (
-    MassCancel,
-    MassStatusRequest,
-    NewOrder,
-    OrderAttributes,
     ScopedStatusRequest,
-    StatusRequest,
 )
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import StatusUnknown, decode_tape
-from tests.kit.records import UNITS
+from tests.kit.records import mass_cancel, mass_status_request, new_order, status_request
 from tests.kit.symbol_partition import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
 
 TARGETS = ("sym-1", "sym-2")
@@ -37,7 +32,9 @@ def test_out_of_scope_orders_are_hidden() -> None:
         return partition.put("orders/ACME/DESK-DC", scoped)
 
     def status_of(scope: tuple[tuple[str, ...], tuple[str, ...]], cl_ord_id: str, side: int = BUY) -> Any:
-        (response,) = send(scope, StatusRequest(SEQ_INDEX, 9, b"", "Q", cl_ord_id, None, "ALFA", side))
+        (response,) = send(
+            scope, status_request(cl_ord_id, request_id="Q", side=side, sequence_index=SEQ_INDEX, msg_seq_num=9)
+        )
         return (
             response.reject_reason if isinstance(response, StatusUnknown) else (response.session, response.ord_status)
         )
@@ -47,7 +44,9 @@ def test_out_of_scope_orders_are_hidden() -> None:
         UNKNOWN_ORDER, UNKNOWN_ORDER, ("DESK-DC", 0), ("DESK-DC", 4), UNKNOWN_ORDER,
     ]  # fmt: skip
     assert (status_of(HOUSE, "A1", SELL), status_of(HOUSE, "A2", SELL)) == (RejectReason.ORDER_MISMATCH, UNKNOWN_ORDER)
-    mass_request = MassStatusRequest(SEQ_INDEX, 9, b"", "Q", 7, None, None, True, TARGETS)
+    mass_request = mass_status_request(
+        "Q", whole_participant=True, targets=TARGETS, sequence_index=SEQ_INDEX, msg_seq_num=9
+    )
     for scope, listed in ((HOUSE, ["A1"]), (ACME_2, ["A3"]), ((("HOUSE",), ("ACME-2",)), ["A1", "A3"]), (((), ()), [])):
         *orders, last = send(scope, mass_request)
         assert ([order.cl_ord_id for order in orders], last.orders) == (listed, len(listed))
@@ -56,12 +55,12 @@ def test_out_of_scope_orders_are_hidden() -> None:
 @pytest.mark.parametrize(
     "fields",
     [
-        ScopedStatusRequest(("HOUSE",), (), MassCancel(1, 2, b"", "M1", 7, None, None, True, TARGETS)),
+        ScopedStatusRequest(("HOUSE",), (), mass_cancel("M1", whole_participant=True, targets=TARGETS, msg_seq_num=2)),
         ScopedStatusRequest(
-            ("HOUSE",), (), NewOrder(1, 2, b"", "A9", OrderAttributes("HOUSE", "ALFA", 1, 2, 0, 10, 990), UNITS)
+            ("HOUSE",), (), new_order("A9", BUY, quantity=10, price=990, account="HOUSE", msg_seq_num=2)
         ),
-        ScopedStatusRequest(("HOUSE", 7), (), StatusRequest(1, 2, b"", "Q", "A1", None, "ALFA", 1)),
-        ScopedStatusRequest((), (), StatusRequest(-1, 2, b"", "Q", "A1", None, "ALFA", 1)),
+        ScopedStatusRequest(("HOUSE", 7), (), status_request("A1", request_id="Q", msg_seq_num=2)),
+        ScopedStatusRequest((), (), status_request("A1", request_id="Q", sequence_index=-1, msg_seq_num=2)),
         ScopedStatusRequest((), (), b"\xc1"),
     ],
 )
@@ -73,9 +72,21 @@ def test_only_well_formed_status_requests_are_accepted(fields: Any) -> None:
 
 def test_quarantined_scoped_request_gets_a_reject() -> None:
     partition = SymbolPartition()
-    request = StatusRequest(SEQ_INDEX, 9, b"", "Q", "A1", None, "ALFA", BUY)
+    request = status_request("A1", request_id="Q", sequence_index=SEQ_INDEX, msg_seq_num=9)
     payload = encode(ScopedStatusRequest(*HOUSE, request))
     ((_, reject),) = partition.matcher.reject_quarantined(40, "orders/ACME/DESK-DC", 0, 1, 2, payload)
     assert decode_tape(reject) == StatusUnknown(
-        40, 0, 2, "ACME", "DESK-DC", b"", SEQ_INDEX, 9, "Q", "A1", "ALFA", BUY, RejectReason.QUARANTINED
+        cause=40,
+        ordinal=0,
+        transact_time=2,
+        participant="ACME",
+        session="DESK-DC",
+        route=b"",
+        sequence_index=SEQ_INDEX,
+        msg_seq_num=9,
+        request_id="Q",
+        cl_ord_id="A1",
+        symbol="ALFA",
+        side=BUY,
+        reject_reason=RejectReason.QUARANTINED,
     )

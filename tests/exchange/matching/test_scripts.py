@@ -5,17 +5,10 @@ from typing import Any
 
 import pytest
 
-from exchange.records.trading.operator_commands import AmendTrade, KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidOrder,
-    MassCancel,
-    MassStatusRequest,
     OrderOptions,
     OrdStatus,
-    PossDupRequest,
-    ReplaceOrder,
-    StatusRequest,
 )
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.reject_reasons import RejectReason
@@ -29,11 +22,28 @@ from exchange.records.trading.scripts import (
     RestateOrder,
 )
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import UNITS, amend, instrument_set, new_order, participant_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.records import (
+    amend,
+    amend_trade,
+    bust_trade,
+    cancel_order,
+    fill_order,
+    instrument_set,
+    invalid_order,
+    kill_switch_set,
+    mass_cancel,
+    mass_status_request,
+    new_order,
+    participant_set,
+    poss_dup_request,
+    release_request,
+    replace_order,
+    status_request,
+)
+from tests.kit.symbol_partition import BUY, SELL
 from tests.laws.programs import small_pages
 
-NEW_ORDER = new_order(1, 1, "B", None, "ALFA", BUY, LIMIT, DAY, 1, 900)
+NEW_ORDER = new_order("B", BUY, quantity=1, price=900)
 
 
 class ScriptedMarket(CreditMarket):
@@ -49,7 +59,7 @@ class ScriptedMarket(CreditMarket):
         return self.put("script", schema("DUNE", self.position, overrides, status, *fields))
 
     def bust(self, trade: Any, status: OrdStatus | None = None) -> Any:
-        (amended,) = self.step(AmendFill, AmendTrade(trade.cause, 1, None, "0", "sandbox", ""), status=status)
+        (amended,) = self.step(AmendFill, bust_trade(trade.cause, who="sandbox"), status=status)
         return amended
 
     def query(self) -> Any:
@@ -90,8 +100,8 @@ def test_fill_spends_the_budget_and_the_makers_fee() -> None:
 def test_step_can_be_about_the_latest_order_without_its_position() -> None:
     market = ScriptedMarket()
     market.put("refdata", LimitSet(RULES, Rules.RELEASE_1_1))
-    fill = FillOrder("DUNE", LATEST_ORDER, b"", None, 1, 900)
-    release = ReleaseRequest("DUNE", None, b"", None, "DUNE-1", None, NEW_ORDER)
+    fill = fill_order("DUNE", order_position=LATEST_ORDER, quantity=1, price=900)
+    release = release_request("DUNE", session="DUNE-1", request=NEW_ORDER)
     assert texts(market.put("script", release)) == ["Accepted B"]
     (trade,) = market.put("script", fill)
     assert trade.maker.cl_ord_id == "B"
@@ -157,7 +167,7 @@ def test_bust_gives_the_quantity_back_and_the_order_can_end_again(lots: int) -> 
     market = ScriptedMarket()
     (trade,) = market.step(FillOrder, lots, 1000)
     market.cancel("DUNE-1", "X", "NONE", BUY)  # closes the page with a filled order's terminal record
-    market.step(AmendFill, AmendTrade(trade.cause, 1, "9", None, "sandbox", ""))
+    market.step(AmendFill, amend_trade(trade.cause, price="9", who="sandbox"))
     amended = market.bust(trade, OrdStatus.PENDING_NEW)
     assert (amended.maker_status.name, amended.maker.leaves_qty) == ("PENDING_NEW", 5)
     assert market.budget() == (10_000 - 1000 * lots, 5000)
@@ -191,13 +201,13 @@ def test_bust_does_not_revive_an_order_that_is_no_longer_valid(change: Callable[
     ("request_", "expected"),
     [
         (NEW_ORDER, ["Accepted B"]),
-        (PossDupRequest(None, 0, 0, False, NEW_ORDER), ["Accepted B"]),
-        (CancelOrder(1, 1, b"", "B", "A", None, "ALFA", BUY), ["REQUESTED A"]),
-        (ReplaceOrder(1, 1, b"", "B", "A", None, "ALFA", None, BUY, LIMIT, None, 4, None, UNITS), ["Replaced B"]),
-        (StatusRequest(1, 1, b"", None, "A", None, "ALFA", BUY), ["Status A"]),
-        (MassCancel(1, 1, b"", "M", 7, None, None, False, ()), ["MASS_CANCEL A", "MassCanceled"]),
-        (MassStatusRequest(1, 1, b"", "M", 7, None, None, False, ()), ["Listed A", "MassStatusReported"]),
-        (InvalidOrder(1, 1, b"", "B", None, "ALFA", BUY, RejectReason.PRICE_OFF_TICK, ""), ["PRICE_OFF_TICK"]),
+        (poss_dup_request(NEW_ORDER, sending_time=0), ["Accepted B"]),
+        (cancel_order("B", orig_cl_ord_id="A"), ["REQUESTED A"]),
+        (replace_order("B", orig_cl_ord_id="A", quantity=4), ["Replaced B"]),
+        (status_request("A"), ["Status A"]),
+        (mass_cancel("M", targets=()), ["MASS_CANCEL A", "MassCanceled"]),
+        (mass_status_request("M", targets=()), ["Listed A", "MassStatusReported"]),
+        (invalid_order("B", RejectReason.PRICE_OFF_TICK), ["PRICE_OFF_TICK"]),
     ],
 )
 def test_released_request_is_executed(request_: Any, expected: list[str]) -> None:
@@ -206,7 +216,7 @@ def test_released_request_is_executed(request_: Any, expected: list[str]) -> Non
 
 def test_scripted_reject_precedes_a_kill_switch() -> None:
     market = ScriptedMarket()
-    market.put("operator", KillSwitchSet(KillScope.VENUE, "", True, "jane", ""))
+    market.put("operator", kill_switch_set(KillScope.VENUE))
     (reject,) = market.step(ReleaseRequest, "DUNE-1", None, NEW_ORDER, True, overrides=b"58=no\x01")
     assert (reject.reject_reason.name, reject.detail) == ("SCRIPTED", "58=no\x01")
 
@@ -215,7 +225,11 @@ def test_step_needs_an_order_a_counterparty_and_a_valid_record() -> None:
     market = CreditMarket()
     position = market.next_position
     market.enter("a", BUY, 5, 1000, is_scripted=True)
-    steps = FillOrder("ECHO", 99, b"", None, 1, 1), FillOrder("ACME", position, b"", None, 1, 1), NEW_ORDER
+    steps = (
+        fill_order("ECHO", order_position=99, quantity=1, price=1),
+        fill_order("ACME", order_position=position, quantity=1, price=1),
+        NEW_ORDER,
+    )
     tape = [texts(market.put("script", step)) for step in steps]
     assert tape == [["UNKNOWN_ORDER"], ["UNKNOWN_PARTICIPANT"], ["InputRejected"]]
 
@@ -229,7 +243,7 @@ def test_step_leaves_no_options_on_a_plain_order() -> None:
 def test_step_that_enters_an_order_clears_its_overrides_after_the_report() -> None:
     market = ScriptedMarket()
     order = amend(NEW_ORDER, options=OrderOptions(overrides=b"58=x\x01"))
-    market.put("script", ReleaseRequest("DUNE", None, b"", None, "DUNE-1", None, order))
+    market.put("script", release_request("DUNE", session="DUNE-1", request=order))
     assert market.status("DUNE-1", "B", BUY).attributes.options is None
 
 

@@ -3,15 +3,15 @@
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.credit import BudgetsClosed, RecallBudget, RevokeBudget
+from exchange.records.trading.credit import BudgetsClosed, RecallBudget
 from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
 from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import decode_tape
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import participant_set
+from tests.kit.records import participant_set, revoke_budget
 from tests.kit.symbol_partition import BUY, SELL
 
-REVOCATION = encode(RevokeBudget("DUNE", "USD", "sym-1", 7, 1))
+REVOCATION = encode(revoke_budget("DUNE", amount=1, request=7))
 
 
 @pytest.fixture

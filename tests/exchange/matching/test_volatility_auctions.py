@@ -5,11 +5,8 @@ from typing import Any
 import pytest
 
 from exchange.records.codec import MAX_INT
-from exchange.records.trading.credit import GrantBudget
 from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import (
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
     OrderType,
     SelfTradeMode,
@@ -18,7 +15,13 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.phases import UTC, Schedule
 from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, stream_of
-from tests.kit.records import UNITS, calendar_set, day_end_at, participant_set
+from tests.kit.records import (
+    calendar_set,
+    day_end_at,
+    grant_budget,
+    new_order,
+    participant_set,
+)
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL, exact
 
 STARTED = "VOLATILITY_AUCTION"
@@ -92,9 +95,11 @@ def test_stop_in_an_auction_is_replaced_with_its_original_type() -> None:
 def test_credit_checked_stop_joins_with_the_bound_that_it_reserved() -> None:
     venue = banded_venue(protection_ticks=10)
     venue.send("refdata", participant_set("CRUX", credit_check=True))
-    venue.send("credit", GrantBudget("CRUX", "USD", "sym-1", venue.next_position, exact(224), 2))
-    attributes = OrderAttributes(None, "ALFA", BUY, OrderType.STOP, DAY, 2, None, OrderOptions(stop_price=102))
-    venue.send("orders/CRUX/CRUX-1", NewOrder(1, 1, b"", "S", attributes, UNITS))
+    venue.send("credit", grant_budget("CRUX", amount=exact(224), request=venue.next_position))
+    venue.send(
+        "orders/CRUX/CRUX-1",
+        new_order("S", BUY, quantity=2, order_type=OrderType.STOP, options=OrderOptions(stop_price=102)),
+    )
     for name, price in (("A", 102), ("B", 112), ("C", 113)):
         venue.order(name, SELL, 1, price)
     assert venue.order("d", BUY, 1, 102)[2:] == ["Triggered S", STARTED, "displayed 2@112"]
@@ -137,8 +142,10 @@ def test_market_to_limit_iceberg_and_replaced_orders_join() -> None:
     venues = first, second, third = [banded_venue() for _ in range(3)]
     for venue in venues:
         venue.order("A", SELL, 3, 110)
-    attributes = OrderAttributes(None, "ALFA", BUY, OrderType.MARKET_TO_LIMIT, DAY, 3, None)
-    assert first.send(stream_of("b+"), NewOrder(1, 1, b"", "b+", attributes, UNITS))[1:] == [STARTED, "displayed 3@110"]
+    assert first.send(stream_of("b+"), new_order("b+", BUY, quantity=3, order_type=OrderType.MARKET_TO_LIMIT))[1:] == [
+        STARTED,
+        "displayed 3@110",
+    ]
     assert second.order("b+", BUY, 3, 110, max_floor=1)[1:] == [STARTED, "displayed 1@110"]
     third.order("b", BUY, 3, 100)
     assert third.replace("b", BUY, LIMIT, DAY, 3, 110)[1:] == [STARTED, "displayed 3@110"]

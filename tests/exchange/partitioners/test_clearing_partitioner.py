@@ -17,11 +17,10 @@ from exchange.records.ledger.trades import (
 )
 from exchange.records.positions import Outputs
 from exchange.records.trading.credit import BudgetRequested
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.reference_data import InstrumentDelisted
 from exchange.records.trading.trade_tape import BudgetReported
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import amend_trade, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, time_of
 
 PAIR = instrument_set("BTC/EUR", (5, 2, 25, 4), 10**18, base="BTC", quote="EUR")
@@ -67,8 +66,23 @@ def test_trade_is_forwarded_exactly(
 ) -> None:
     partitioner = ClearingPartitioner("sym-1")
     apply(partitioner, "refdata", PAIR)
+    buyer, seller, buyer_is_maker = parties
     assert apply(partitioner, "tape", *cross(*sides, lots)) == [
-        TradeExecuted(7, 1, time_of(7), "BTC/EUR", "BTC", "EUR", 1005, 2, quantity, 4, *parties)
+        TradeExecuted(
+            cause=7,
+            number=1,
+            transact_time=time_of(7),
+            symbol="BTC/EUR",
+            base="BTC",
+            quote="EUR",
+            price=1005,
+            price_decimals=2,
+            quantity=quantity,
+            quantity_decimals=4,
+            buyer=buyer,
+            seller=seller,
+            buyer_is_maker=buyer_is_maker,
+        )
     ]
 
 
@@ -77,7 +91,7 @@ def test_fees_go_to_the_buyer_and_the_seller_of_a_trade_and_of_its_amendments() 
     tape = market.put("refdata", instrument_set("ALFA", maker_fee="-0.02", taker_fee="0.1"))
     tape += market.order("ACME-1", "A", SELL, 100, 4225) + market.order("BOLT-1", "B", BUY, 100, 4225)
     for quantity in ("50", "0"):
-        tape += market.put("operator", AmendTrade(7, 1, None, quantity, "jane", ""))
+        tape += market.put("operator", amend_trade(7, quantity=quantity))
     _, *forwarded = apply(partitioner, "tape", *tape)
     assert [(type(each), each.buyer_fee, each.seller_fee, each.fee_decimals) for each in forwarded] == [
         (TradeExecuted, 422, -84, 2),

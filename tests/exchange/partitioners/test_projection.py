@@ -11,12 +11,12 @@ from exchange.records.kinds import Kind
 from exchange.records.platform.projection import FilterChanged, InstrumentMoved, Projected, ProjectionEntry
 from exchange.records.positions import Position, Record, StreamPosition
 from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import CancelOrder, PossDupRequest, ReplaceOrder
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.records.trading.user_feed import Fill
 from exchange.runtime.times import LogTimeNs
-from tests.kit.records import TRADE, half, new_order, refuse
+from tests.kit.records import TRADE, cancel_order, half, new_order, poss_dup_request, refuse, replace_order
 from tests.laws.programs import apply_all, program
 
 UNITS = (1, 2, 1, 0)
@@ -37,10 +37,12 @@ def fill(participant: str, account: str | None) -> Fill:
 
 
 RECORDS = {
-    "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
-    "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),
-    "cancel in BETA": CancelOrder(1, 4, b"", "C3", "C2", None, "BETA", 1),
-    "refused replace": refuse(ReplaceOrder(1, 5, b"", "C4", "C2", None, "BETA", "HOUSE", 1, 2, None, 5, 990, UNITS)),
+    "order of ALFA": new_order("C1", Side.BUY, quantity=100, price=990, account="HOUSE", msg_seq_num=2),
+    "order of BETA": new_order("C2", Side.BUY, quantity=100, price=990, symbol="BETA", msg_seq_num=3),
+    "cancel in BETA": cancel_order("C3", orig_cl_ord_id="C2", symbol="BETA", msg_seq_num=4),
+    "refused replace": refuse(
+        replace_order("C4", orig_cl_ord_id="C2", symbol="BETA", quantity=5, price=990, account="HOUSE", msg_seq_num=5)
+    ),
     "trade of ALFA": TRADE,
     "fill of ACME": fill("ACME", None),
     "fill of BOLT": fill("BOLT", "HOUSE"),
@@ -64,10 +66,19 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
     found = []
     for index, (name, record) in enumerate(RECORDS.items()):
         payload = encode(record)
-        given = Record(Position(40 + index), "tape", StreamPosition(index), LogTimeNs(6), LogTimeNs(7), payload)
+        given = Record(
+            position=Position(40 + index),
+            stream="tape",
+            stream_position=StreamPosition(index),
+            event_time=LogTimeNs(6),
+            sequencing_time=LogTimeNs(7),
+            payload=payload,
+        )
         for destination, output in projection.apply(*given):
             assert destination == ("user-1", "projection/sym-1/mine")
-            assert decode_record(output) == Projected("sym-1", "tape", index, 7, payload)
+            assert decode_record(output) == Projected(
+                "sym-1", stream="tape", stream_position=index, sequencing_time=7, record=payload
+            )
             found.append(name)
     assert found == expected
 
@@ -75,7 +86,10 @@ def test_filter_selects_matching_records(key: str, value: str, expected: list[st
 @pytest.mark.parametrize(("key", "value"), [("instrument", "ALFA"), ("account", "HOUSE")])
 def test_filter_applies_to_the_order_inside_a_poss_dup_request(key: str, value: str) -> None:
     projection = Projection("mine", ProjectionEntry("sym-1", "user-1", key, value))
-    payloads = [encode(PossDupRequest(1, 2, 0, False, RECORDS[name])) for name in ("order of ALFA", "order of BETA")]
+    payloads = [
+        encode(poss_dup_request(RECORDS[name], orig_sending_time=1, sending_time=2))
+        for name in ("order of ALFA", "order of BETA")
+    ]
     assert [len(projection.apply(0, "orders/ACME/ACME-1", 0, 6, 7, payload)) for payload in payloads] == [1, 0]
 
 
@@ -135,6 +149,6 @@ def test_reader_is_told_of_each_move_that_affects_it_once_the_new_rules_apply(
 def test_reader_is_told_once_of_a_changed_filter_before_its_first_record() -> None:
     changed = restore(save(restore(SNAPSHOT_OF_1_1, "instrument", "BETA")), "instrument", "ALFA")
     changed = restore(save(changed), "instrument", "ALFA")  # it was stopped before any input
-    projected = Projected("sym-1", "tape", 0, 7, encode(TRADE))
+    projected = Projected("sym-1", stream="tape", stream_position=0, sequencing_time=7, record=encode(TRADE))
     assert project(changed, "tape", TRADE) == [FilterChanged("instrument", "ALFA"), projected]
     assert project(restore(save(changed), "instrument", "ALFA"), "tape", TRADE) == [projected]

@@ -9,12 +9,11 @@ from exchange.partitioners.user_partitioner import UserPartitioner
 from exchange.records.codec import encode
 from exchange.records.positions import Outputs, Record
 from exchange.records.trading.clock import MatcherHeartbeat
-from exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
 from tests.kit.decoders import with_rules
-from tests.kit.records import TRADE, UNITS, amend, participant_set
-from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, SymbolPartition, time_of
+from tests.kit.records import TRADE, UNITS, amend, invalid_order, order_attributes, participant_set
+from tests.kit.symbol_partition import BUY, GTC, SELL, SymbolPartition, time_of
 
 
 class PartitionerHarness:
@@ -28,7 +27,14 @@ class PartitionerHarness:
             self.put("refdata", encode(participant_set(participant, user_partition)))
 
     def put(self, stream: str, payload: bytes) -> Outputs:
-        record = Record(self.position, stream, 40, time_of(self.position), time_of(self.position), payload)
+        record = Record(
+            self.position,
+            stream,
+            stream_position=40,
+            event_time=time_of(self.position),
+            sequencing_time=time_of(self.position),
+            payload=payload,
+        )
         self.position += 1
         return list(self.partitioner.apply(*record))
 
@@ -39,7 +45,7 @@ class PartitionerHarness:
 def test_non_trade_records_are_forwarded_unchanged() -> None:
     harness = PartitionerHarness()
     symbols = harness.symbols
-    invalid = InvalidOrder(1, 2, b"", "U1", None, "ZZ", BUY, RejectReason.UNKNOWN_SYMBOL, "ZZ")
+    invalid = invalid_order("U1", RejectReason.UNKNOWN_SYMBOL, detail="ZZ", symbol="ZZ", msg_seq_num=2)
     records = [
         *symbols.order("ACME-1", "A1", BUY, 10, 990),
         *symbols.put("orders/BOLT/BOLT-1", invalid),
@@ -58,10 +64,50 @@ def test_trade_becomes_maker_then_taker_fill_without_counterparty() -> None:
     harness = PartitionerHarness()
     harness.symbols.order("ACME-1", "A1", SELL, 4, 1000, account="HOUSE")
     _, trade = harness.symbols.order("BOLT-2", "B1", BUY, 10, 1005, time_in_force=GTC)
-    sell = ("ACME", "ACME-1", b"", 5, "A1", OrderAttributes("HOUSE", "ALFA", SELL, LIMIT, DAY, 4, 1000), UNITS)
-    buy = ("BOLT", "BOLT-2", b"", 6, "B1", OrderAttributes(None, "ALFA", BUY, LIMIT, GTC, 10, 1005), UNITS)
-    maker = Fill(6, 1, time_of(6), *sell, 4, 0, 4000, 1000, 4, Liquidity.ADDED, 1)
-    taker = Fill(6, 2, time_of(6), *buy, 4, 6, 4000, 1000, 4, Liquidity.REMOVED, 1)
+    sell = {
+        "participant": "ACME",
+        "session": "ACME-1",
+        "route": b"",
+        "order_position": 5,
+        "cl_ord_id": "A1",
+        "attributes": order_attributes(SELL, quantity=4, price=1000, account="HOUSE"),
+        "units": UNITS,
+    }
+    buy = {
+        "participant": "BOLT",
+        "session": "BOLT-2",
+        "route": b"",
+        "order_position": 6,
+        "cl_ord_id": "B1",
+        "attributes": order_attributes(BUY, quantity=10, price=1005, time_in_force=GTC),
+        "units": UNITS,
+    }
+    maker = Fill(
+        cause=6,
+        ordinal=1,
+        transact_time=time_of(6),
+        **sell,
+        cum_qty=4,
+        leaves_qty=0,
+        notional=4000,
+        last_px=1000,
+        last_qty=4,
+        liquidity=Liquidity.ADDED,
+        trade_number=1,
+    )
+    taker = Fill(
+        cause=6,
+        ordinal=2,
+        transact_time=time_of(6),
+        **buy,
+        cum_qty=4,
+        leaves_qty=6,
+        notional=4000,
+        last_px=1000,
+        last_qty=4,
+        liquidity=Liquidity.REMOVED,
+        trade_number=1,
+    )
     assert harness.tape([trade]) == [
         (("user-1", "sym-1/ACME"), encode(maker)),
         (("user-2", "sym-1/BOLT"), encode(taker)),

@@ -17,7 +17,9 @@ def at(text: str) -> int:
 
 NEW_YORK = ZoneOffsets("America/New_York", -5 * HOUR, ((at("03-09 07:00") // 10**9, -4 * HOUR),))
 STOCKS = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 16 * HOUR, NEW_YORK, holidays=(20250311, 20250312))
-SKIPPED_AUCTION = Schedule(2 * HOUR, 3 * HOUR, None, 23 * HOUR, NEW_YORK, (6,))
+SKIPPED_AUCTION = Schedule(
+    opening_auction=2 * HOUR, continuous=3 * HOUR, closing_auction=None, close=23 * HOUR, zone=NEW_YORK, weekdays=(6,)
+)
 AUCKLAND = structs.replace(STOCKS, zone=ZoneOffsets("Pacific/Auckland", 13 * HOUR))
 
 

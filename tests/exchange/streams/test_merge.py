@@ -9,13 +9,14 @@ from hypothesis import strategies as st
 
 from exchange.streams.api import ReadRun
 from exchange.streams.merge import Merge
+from tests.kit.records import read_run
 
 Partitions = dict[str, list[ReadRun]]
 Key = tuple[int, str, int]
 
 
 def run(position: int, time: int, count: int = 1, stream: str = "tape") -> ReadRun:
-    return ReadRun(stream, position, 0, 0, time, [b""] * count)
+    return read_run(stream, [b""] * count, position=position, sequencing_time=time)
 
 
 def build_runs(steps: list[tuple[int, int, str]]) -> list[ReadRun]:

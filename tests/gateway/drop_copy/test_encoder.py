@@ -97,8 +97,25 @@ def test_admission_rejects_are_not_copied(reject_reason: RejectReason) -> None:
 
 def mass_canceled(orders: int) -> MassCanceled:
     """Return one partition's response to a mass cancel that CL1 sent to two partitions."""
-    request = (7, 9, "M1", 7, None, None, False, ("sym-1", "sym-2"))
-    return MassCanceled(70, orders, TIME, "ACME", "CL1", b"", *request, orders, None, "")
+    return MassCanceled(
+        cause=70,
+        ordinal=orders,
+        transact_time=TIME,
+        participant="ACME",
+        session="CL1",
+        route=b"",
+        sequence_index=7,
+        msg_seq_num=9,
+        request_id="M1",
+        scope=7,
+        symbol=None,
+        side=None,
+        whole_participant=False,
+        targets=("sym-1", "sym-2"),
+        orders=orders,
+        reject_reason=None,
+        detail="",
+    )
 
 
 def test_mass_cancel_report_is_copied_after_the_last_partition_responds(

@@ -9,7 +9,6 @@ from unittest.mock import Mock
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from exchange.records.trading.phases import TradingPhase
 from exchange.runtime.times import DAY_NS
 from gateway.drop_copy import trade_replay
@@ -21,7 +20,7 @@ from tests.gateway.drop_copy.copies import as_resent, report, trade
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
 from tests.kit.fix_client import LOGON, FixClient, numbers, values
 from tests.kit.in_process_venue import Venue, tick, venue
-from tests.kit.records import day_end_at
+from tests.kit.records import amend_trade, day_end_at, phase_set
 from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
@@ -52,10 +51,12 @@ async def read_rest(running: Venue, client: FixClient) -> list[str]:
     return frames + await client.heartbeat("after")
 
 
-async def amend_trade(running: Venue, capture: str, price: str | None, quantity: str | None) -> None:
+async def amend_captured_trade(running: Venue, capture: str, price: str | None, quantity: str | None) -> None:
     partition, cause, number = re.findall(r"\|880=(sym-\d)-(\d+)-T(\d+)\|", capture)[0]
     await running.command(
-        partition, "operator", [encode(AmendTrade(int(cause), int(number), price, quantity, "ada", ""))]
+        partition,
+        "operator",
+        [encode(amend_trade(int(cause), trade_number=int(number), price=price, quantity=quantity, who="ada"))],
     )
 
 
@@ -67,9 +68,9 @@ async def test_trade_id_leads_to_amendments_without_the_reports_between(
     await trade(running, acme, bolt, 1)
     await ask(client, "", "FIRST")
     (capture,) = await read_captures(client, 1)
-    await amend_trade(running, capture, "9.80", None)
+    await amend_captured_trade(running, capture, "9.80", None)
     await trade(running, acme, bolt, 60, start=1)
-    await amend_trade(running, capture, None, "0")
+    await amend_captured_trade(running, capture, None, "0")
     await client.until("|150=H|")
     decode = Mock(wraps=trade_replay.decode_user_feed)
     monkeypatch.setattr(trade_replay, "decode_user_feed", decode)
@@ -95,8 +96,8 @@ async def test_snapshot_is_followed_by_trades_corrections_and_busts_until_the_cl
         f"39=2|527={trade_id}|570=N|55=ALFA|38=10|32=10|31=9.90|6=9.9|60=T|552=1|54=1|37={order_id}|11=A2|40=2|"
         "58=LIQUIDITY_ADDED|797=Y|"
     )
-    await amend_trade(running, update, "9.80", None)
-    await amend_trade(running, update, None, "0")
+    await amend_captured_trade(running, update, "9.80", None)
+    await amend_captured_trade(running, update, None, "0")
     amendments = await read_captures(client, 2)
     assert [values(amendments, tag) for tag in (487, 150, 31)] == [["2", "1"], ["G", "H"], ["9.80", "9.80"]]
     assert values(amendments, 572) == [exec_id, values(amendments, 17)[0]]
@@ -118,14 +119,14 @@ async def test_both_sides_of_an_auction_trade_are_valid_in_quickfix(
     client.begin_string = version.begin_string
     await client.log_on(LOGON + "1137=9|" * (version is Version.FIX_5_0_SP2))
     assert await ask(client, "263=1|") == "35=AQ|568=S|569=0|263=1|748=0|749=0|750=0|"
-    await running.command("sym-1", "operator", [encode(PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "ada", ""))])
+    await running.command("sym-1", "operator", [encode(phase_set(TradingPhase.OPENING_AUCTION, who="ada"))])
     await acme.order("A1", "buy 10 ALFA 9.90")
     await acme.order("A2", "sell 10 ALFA 9.90")
     await acme.until("|11=A2|")
-    await running.command("sym-1", "operator", [encode(PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "ada", ""))])
+    await running.command("sym-1", "operator", [encode(phase_set(TradingPhase.CONTINUOUS, who="ada"))])
     sides = await read_captures(client, 2)
     assert (sorted(values(sides, 54)), values(sides, 58)) == (["1", "2"], ["LIQUIDITY_AUCTION"] * 2)
-    await amend_trade(running, sides[0], None, "0")
+    await amend_captured_trade(running, sides[0], None, "0")
     assert values(await read_captures(client, 2), 325) == ["Y", "Y"]
     await ask(client, "263=2|")
     await ask(client, "263=2|")
@@ -189,7 +190,7 @@ async def test_each_subscription_applies_its_filters_to_updates(running: Venue) 
     snapshots = await read_rest(running, client)
     assert values(select(snapshots, "35=AQ|"), 748) == ["1", "0", "1", "0"]
     await trade(running, acme, bolt, 2, start=1)
-    await amend_trade(running, select(snapshots)[0], None, "0")
+    await amend_captured_trade(running, select(snapshots)[0], None, "0")
     await acme.frames(1)
     updates = select(await read_rest(running, client))
     assert [" ".join(values([it], tag)[0] for tag in (568, 11, 150)) for it in updates] == [

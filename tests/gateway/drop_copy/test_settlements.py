@@ -20,7 +20,7 @@ from tests.kit.reports import FILL, TIME
 from tests.kit.wire import text
 
 STREAM = "sym-1/ACME"
-SETTLED = ContractSettled(90, 3, TIME + 1000, "RAIN", (125, 2))
+SETTLED = ContractSettled(cause=90, ordinal=3, transact_time=TIME + 1000, symbol="RAIN", price=(125, 2))
 NEWS = "148=CONTRACT_SETTLED|33=1|58=RAIN price 1.25 exec_id sym-1-90-3 time 20260105-09:00:00.123457|"
 
 

@@ -12,7 +12,6 @@ from msgspec.structs import astuple
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.order_entry import OrdStatus
 from exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
 from exchange.reference.amendments import AmendmentIndex
@@ -35,8 +34,8 @@ from gateway.messages.trade_capture import TradeRejectReason
 from gateway.messages.venue_session import create_session
 from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND, SESSION_2, STREAMS, WHOLE, always
 from tests.kit.dictionaries import translate, validate_in, validate_stock
-from tests.kit.records import amend
-from tests.kit.reports import FILL, TIME
+from tests.kit.records import amend, amend_trade
+from tests.kit.reports import FILL, TIME, order_of
 from tests.kit.wire import FIX44, soh, split_tags, text
 
 Streams = Mapping[str, Sequence[bytes]]
@@ -244,7 +243,7 @@ def test_trade_id_reads_later_reports_only_where_the_commands_are_unknown(known_
     index.end = known_end
     for command in (50, 100, 700, 1_990):  # the matcher has rejected two
         if command <= known_end:
-            index.add("operator", command, encode(AmendTrade(99, 1, "9.00", None, "ada", "")))
+            index.add("operator", command, encode(amend_trade(99, price="9.00", who="ada")))
     streams = {"sym-1/ACME": list(map(encode, reports))}
     messages, reads = run_replay("569=1|880=sym-1-99-T1|", streams=streams, batch_size=1, amendments={"sym-1": index})
     assert [split_tags(text(body))["630"] for _, body in messages[1:]] == ["100", "101", "1991"]
@@ -269,12 +268,27 @@ def test_responses_are_valid_in_the_stock_quickfix_dictionary(dictionary: quickf
 
 
 def test_trade_id_selects_the_trade_and_its_later_amendments(dictionary: quickfix.DataDictionary) -> None:
-    order, trade = astuple(NEXT)[3:10], (99, 1, NEXT.transact_time)
-    later, taker = NEXT_DAY.transact_time, Liquidity.REMOVED
     correction = FillAmended(
-        300, 1, later, *order, 5, 0, 4500, *trade, 99, 1, 1050, 10, 900, 5, taker, OrdStatus.CANCELED
+        cause=300,
+        ordinal=1,
+        transact_time=NEXT_DAY.transact_time,
+        **order_of(NEXT),
+        cum_qty=5,
+        leaves_qty=0,
+        notional=4500,
+        trade_cause=99,
+        trade_number=1,
+        trade_time=NEXT.transact_time,
+        ref_cause=99,
+        ref_ordinal=1,
+        old_price=1050,
+        old_quantity=10,
+        price=900,
+        quantity=5,
+        liquidity=Liquidity.REMOVED,
+        ord_status=OrdStatus.CANCELED,
     )
-    bust = FillAmended(400, 1, later, *order, 0, 0, 0, *trade, 300, 1, 900, 5, 900, 0, taker, OrdStatus.CANCELED)
+    bust = amend(correction, cause=400, cum_qty=0, notional=0, ref_cause=300, old_price=900, old_quantity=5, quantity=0)
     streams = {"sym-1/ACME": list(map(encode, [*FEED, correction, bust]))}
     (_, _, *amendments), _ = run_replay("569=1|880=sym-1-99-T1|", streams=streams)
     assert [re.findall(r"\|((?:487|150|572|880|17|39|32|31|75|6)=[^|]*)", text(body)) for _, body in amendments] == [

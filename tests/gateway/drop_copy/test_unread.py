@@ -6,7 +6,7 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading.entities import Calendar, TradingHours
-from exchange.records.trading.operator_commands import AmendTrade, SessionReset
+from exchange.records.trading.operator_commands import SessionReset
 from exchange.records.trading.phases import UTC
 from exchange.records.trading.reference_data import CalendarSet, SessionDisabled
 from exchange.runtime.times import DAY_NS, SECOND_NS, Instant
@@ -19,6 +19,7 @@ from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, tick, venue
+from tests.kit.records import bust_trade
 from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
@@ -232,7 +233,7 @@ async def test_bust_is_a_report(running: Venue) -> None:
     await trade(running, acme, await running.logged_on("BOLT-1"), 1)
     (trade_id,) = values((await copy.frames(2))[1:], 527)
     await answer_test_request(running, copy)
-    bust = AmendTrade(int(trade_id.split("-")[2]), int(trade_id.partition("T")[2]), None, "0", "ana", "")
+    bust = bust_trade(int(trade_id.split("-")[2]), trade_number=int(trade_id.partition("T")[2]), who="ana")
     await running.command("sym-1", "operator", [encode(bust)])
     await acme.until("|150=H|")
     assert await count_unread(running) == 1

@@ -26,7 +26,6 @@ from exchange.records.trading.market_data import (
     MarketHeartbeat,
     OpenInterestChanged,
     PhaseChanged,
-    PublicTrade,
     PublicTradeAmended,
     TermsChanged,
     TradingDayStarted,
@@ -49,6 +48,7 @@ from gateway.messages.dictionary.translation import translate_message
 from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.kit.dictionaries import Dictionaries, own_dictionaries, stock_dictionaries, stock_of
+from tests.kit.records import book_changed, instrument_defined, public_trade
 
 NOW = 1_767_603_600_123_456_000
 """2026-01-05 09:00:00.123456 UTC."""
@@ -60,15 +60,22 @@ STATISTICS = "269=4|269=7|269=8|"
 
 
 def define(symbol: str) -> InstrumentDefined:
-    return InstrumentDefined(symbol, UNITS, 1_000, None, symbol, "USD")
+    return instrument_defined(symbol, base_asset=symbol)
 
 
 def level(side: Side, price: int, quantity: int, symbol: str = "ALFA", time: int = NOW) -> BookChanged:
-    return BookChanged(symbol, 7, time, ((side, price, quantity, min(quantity, 1)),), None, True)
+    return book_changed(symbol, cause=7, time=time, levels=((side, price, quantity, min(quantity, 1)),))
 
 
 def trade(price: int, quantity: int, number: int = 0, units: Units = UNITS) -> BookChanged:
-    return BookChanged("ALFA", 7, NOW, (), PublicTrade(7, number, NOW, price, quantity, Side.SELL, units), True)
+    return book_changed(
+        "ALFA",
+        cause=7,
+        time=NOW,
+        trade=public_trade(
+            cause=7, number=number, time=NOW, price=price, quantity=quantity, aggressor=Side.SELL, units=units
+        ),
+    )
 
 
 class Client:
@@ -529,7 +536,7 @@ def test_subscriptions_continue_across_a_change_of_units_and_report_a_delisting(
     client.request("V", f"262=M1|263=1|264=0|267=3|269=2|269=8|269=B|{ALFA}")
     client.request("x", "320=L1|559=4|263=1|")
     client.request("e", "324=S1|55=ALFA|263=1|")
-    changed = InstrumentDefined("ALFA", (5, 2, 10, 0), 7, None, "ALFA", "USD", (250, 2))
+    changed = instrument_defined("ALFA", units=(5, 2, 10, 0), max_order_qty=7, min_notional=(250, 2))
     head = f"35=y|320=L1|322={NOW}-1|560=0|393=1|893=Y|146=1|55=ALFA|561=10|"
     assert client.publish(InstrumentRedefined(changed, 8, NOW, TradingPhase.HALTED)) == [
         f"{head}58=tick size 0.05; largest order 70; quoted in USD; minimum notional 2.50|",
@@ -553,7 +560,7 @@ def enter(phase: TradingPhase, symbol: str = "ALFA") -> PhaseChanged:
     return PhaseChanged(symbol, 7, NOW, phase)
 
 
-INDICATION = IndicationChanged("ALFA", 7, NOW, 995, 30, 5, Side.SELL)
+INDICATION = IndicationChanged("ALFA", cause=7, time=NOW, price=995, volume=30, imbalance=5, imbalance_side=Side.SELL)
 
 
 @pytest.mark.parametrize(
@@ -581,7 +588,13 @@ def test_security_status_has_the_phase_and_the_indication(
         assert len(client.publish(enter(phase))) == 1
 
 
-BAND = BandChanged("ALFA", 6, NOW, Band(UNITS, 9_500, 10_500, BandRejects.OUTSIDE, 500, None), None)
+BAND = BandChanged(
+    "ALFA",
+    cause=6,
+    time=NOW,
+    band=Band(UNITS, lowest=9_500, highest=10_500, rejects=BandRejects.OUTSIDE, follows_bps=500, max_price=None),
+    auction_end=None,
+)
 BAND_NEWS = "35=B|148=PRICE_BAND|33=1|58=ALFA {}|"
 
 
@@ -591,18 +604,25 @@ def describe_band(low: str, high: str) -> str:
 
 @pytest.mark.parametrize("version", Version)
 def test_news_after_the_status_have_the_band_and_the_end_of_an_auction(version: Version) -> None:
-    client, wide = Client(version), Band(UNITS, 8_000, 12_000, BandRejects.NOTHING, None, None)
+    client, wide = (
+        Client(version),
+        Band(UNITS, lowest=8_000, highest=12_000, rejects=BandRejects.NOTHING, follows_bps=None, max_price=None),
+    )
     client.publish(BAND)
     assert client.request("e", "324=S|55=ALFA|263=1|")[1:] == [describe_band("95.00", "105.00")]
-    started = BandChanged("ALFA", 8, NOW, wide, AuctionEnd(NOW + 60 * 10**9, is_extended=False))
+    started = BandChanged(
+        "ALFA", cause=8, time=NOW, band=wide, auction_end=AuctionEnd(NOW + 60 * 10**9, is_extended=False)
+    )
     assert client.publish(enter(TradingPhase.VOLATILITY_AUCTION), started)[1:] == [
         "35=B|148=AUCTION_END|33=1|58=ALFA time 20260105-09:01:00.123456 extended N|",
         BAND_NEWS.format("low 80.00 high 120.00 rejects nothing"),
     ]
-    assert client.publish(BandChanged("ALFA", 9, NOW, wide, AuctionEnd(NOW + 120 * 10**9, is_extended=True)))[1:] == [
-        "35=B|148=AUCTION_END|33=1|58=ALFA time 20260105-09:02:00.123456 extended Y|"
-    ]
-    halted = client.publish(enter(TradingPhase.HALTED), BandChanged("ALFA", 10, NOW, None, None))
+    assert client.publish(
+        BandChanged("ALFA", cause=9, time=NOW, band=wide, auction_end=AuctionEnd(NOW + 120 * 10**9, is_extended=True))
+    )[1:] == ["35=B|148=AUCTION_END|33=1|58=ALFA time 20260105-09:02:00.123456 extended Y|"]
+    halted = client.publish(
+        enter(TradingPhase.HALTED), BandChanged("ALFA", cause=10, time=NOW, band=None, auction_end=None)
+    )
     assert halted[1:] == [BAND_NEWS.format("none")]
     client.subscriber.on_gap_fill()
     assert client.read_due()[2:] == [BAND_NEWS.format("none")]
@@ -634,7 +654,9 @@ def test_indication_entries_are_set_and_cleared() -> None:
     client.publish(enter(TradingPhase.OPENING_AUCTION), INDICATION)
     (snapshot,) = client.request("V", f"262=M|263=1|264=0|267=2|269=Q|269=A|{ALFA}")
     assert snapshot.endswith("|268=2|269=Q|270=9.95|271=30|269=A|271=5|277=Q|")
-    (update,) = client.publish(IndicationChanged("ALFA", 8, NOW, 996, 35, 0, None))
+    (update,) = client.publish(
+        IndicationChanged("ALFA", cause=8, time=NOW, price=996, volume=35, imbalance=0, imbalance_side=None)
+    )
     assert update.endswith("|268=2|279=0|269=Q|55=ALFA|270=9.96|271=35|279=0|269=A|55=ALFA|271=0|")
     (update,) = client.publish(enter(TradingPhase.CONTINUOUS))
     assert update.endswith("|268=2|279=2|269=Q|55=ALFA|279=2|269=A|55=ALFA|")
@@ -646,9 +668,20 @@ def test_indication_entries_are_set_and_cleared() -> None:
 @pytest.mark.parametrize("version", Version)
 def test_correction_changes_a_trade_and_bust_deletes_it(version: Version) -> None:
     def amend(price: int, quantity: int) -> list[str]:
-        amended = PublicTrade(7, 1, NOW, price, quantity, None, UNITS)
+        amended = public_trade(cause=7, time=NOW, price=price, quantity=quantity)
         statistics = (NOW, price, price, price, price, quantity, 1) if quantity else None
-        (update,) = client.publish(PublicTradeAmended("ALFA", 9, NOW, amended, {}, statistics, None, None))
+        (update,) = client.publish(
+            PublicTradeAmended(
+                "ALFA",
+                cause=9,
+                time=NOW,
+                trade=amended,
+                candles={},
+                statistics=statistics,
+                previous_close=None,
+                earlier_trade=None,
+            )
+        )
         return [field for field in update.split("|") if field[:4] in ("279=", "278=", "270=", "271=")]
 
     client = Client(version)
@@ -695,7 +728,7 @@ def test_list_has_the_name_and_the_identifiers() -> None:
     client = Client()
     client.request("x", "320=L1|559=4|263=1|")
     identifiers = Identifiers(isin="GB00BH4HKS39", ric="A.L", figi="BBG000C6K6G9")
-    changed = InstrumentDefined("ALFA", (1, 2, 1, 0), 7, None, "ALFA", "USD", None, "Alfa \u20ac", identifiers)
+    changed = instrument_defined("ALFA", max_order_qty=7, name="Alfa \u20ac", identifiers=identifiers)
     (listed,) = client.publish(InstrumentRedefined(changed, 8, NOW, TradingPhase.HALTED))
     assert "|55=ALFA|48=GB00BH4HKS39|22=4|454=2|455=A.L|456=5|455=BBG000C6K6G9|456=S|107=Alfa ?|561=1|" in listed
 
@@ -729,7 +762,11 @@ def test_open_interest_is_an_entry_while_it_is_known(version: Version) -> None:
 
 
 def test_each_version_has_the_terms_of_a_contract() -> None:
-    changed = TermsChanged("ALFA", NOW, Terms(True, "Rain\nat noon", "1", "50", NOW))
+    changed = TermsChanged(
+        "ALFA",
+        NOW,
+        Terms(cash_settled=True, description="Rain\nat noon", max_price="1", max_position="50", closes_at=NOW),
+    )
     text = "58=tick size 0.01; largest order 1000; quoted in USD; maximum price 1; maximum position 50; "
     text += "closes at 20260105-09:00:00 UTC|"
     for version, fields in (

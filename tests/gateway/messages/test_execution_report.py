@@ -54,7 +54,25 @@ from tests.kit.reports import (
 )
 from tests.kit.wire import soh, split_tags, text
 
-CORRECTED = FillAmended(70, 0, *ORDER_41, 4, 6, 3_960, 57, 2, TIME, 57, 1, 989, 3, 990, 3, Liquidity.ADDED, 1)
+CORRECTED = FillAmended(
+    cause=70,
+    ordinal=0,
+    **ORDER_41,
+    cum_qty=4,
+    leaves_qty=6,
+    notional=3_960,
+    trade_cause=57,
+    trade_number=2,
+    trade_time=TIME,
+    ref_cause=57,
+    ref_ordinal=1,
+    old_price=989,
+    old_quantity=3,
+    price=990,
+    quantity=3,
+    liquidity=Liquidity.ADDED,
+    ord_status=1,
+)
 BUSTED = amend(CORRECTED, cum_qty=0, leaves_qty=0, notional=0, quantity=0, ord_status=4)
 THROTTLED = amend(REJECTED, reject_reason=RejectReason.THROTTLED, detail="")
 

@@ -19,9 +19,25 @@ from tests.kit.reports import FILL, ORDER_41, REBATED_FILL, TIME
 from tests.kit.wire import text
 
 CORRECTION = FillAmended(
-    70, 0, *ORDER_41, 4, 6, 3_960, 57, 2, TIME, 57, 1, 989, 3, 990, 3, Liquidity.REMOVED, OrdStatus.PARTLY_FILLED,
-    Fee(11, 2, "USD", 400_000),
-)  # fmt: skip
+    cause=70,
+    ordinal=0,
+    **ORDER_41,
+    cum_qty=4,
+    leaves_qty=6,
+    notional=3_960,
+    trade_cause=57,
+    trade_number=2,
+    trade_time=TIME,
+    ref_cause=57,
+    ref_ordinal=1,
+    old_price=989,
+    old_quantity=3,
+    price=990,
+    quantity=3,
+    liquidity=Liquidity.REMOVED,
+    ord_status=OrdStatus.PARTLY_FILLED,
+    fee=Fee(11, 2, "USD", 400_000),
+)
 FEES = ((REBATED_FILL, "-0.02"), (CORRECTION, "0.11"), (amend(CORRECTION, quantity=0), "0.11"))
 
 

@@ -128,7 +128,9 @@ def test_extended_feed_heartbeat_is_application_message_report(later_dictionarie
 def test_documented_feed_heartbeat_matches_output() -> None:
     page = (Path(__file__).parents[3] / "docs" / "drop-copy" / "drop-copy.md").read_text()
     midnight = TIME - TIME % (24 * HOUR)
-    totals = RunningTotals(STREAM.name, TotalsState(48_213, midnight, 46_002, 1_207, 311, 0x5E0C2A91))
+    totals = RunningTotals(
+        STREAM.name, TotalsState(end=48_213, day=midnight, first=46_002, reports=1_207, fills=311, digest=0x5E0C2A91)
+    )
     assert f"\n{heartbeat_text(totals, TIME + 412_000_000)}\n" in page
 
 

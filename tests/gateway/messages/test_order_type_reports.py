@@ -20,7 +20,16 @@ from tests.kit.records import amend
 from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, RESTRICTED, TOO_LARGE, TRIGGERED
 from tests.kit.wire import NINE_O_CLOCK, framed, stamp, text
 
-OPTIONS = OrderOptions(2, 995, 3, True, NINE_O_CLOCK + 1_000, 20260106, SelfTradeMode.DECREMENT, "DESK")
+OPTIONS = OrderOptions(
+    min_qty=2,
+    stop_price=995,
+    max_floor=3,
+    post_only=True,
+    expire_time=NINE_O_CLOCK + 1_000,
+    expire_date=20260106,
+    self_trade_mode=SelfTradeMode.DECREMENT,
+    self_trade_id="DESK",
+)
 ORDERS = [
     *(amend(ACCEPTED, order_type=int(a), time_in_force=int(b)) for a, b in product(OrderType, TimeInForce)),
     *(amend(report, options=OPTIONS) for report in (ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED)),

@@ -6,11 +6,10 @@ Unlike the matrices, a bust gives no quantity back to the order.
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.reference_data import LimitSet
 from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from tests.kit.dictionaries import validate_report
-from tests.kit.records import instrument_set
+from tests.kit.records import amend_trade, instrument_set
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import stamp
 
@@ -33,7 +32,11 @@ class Venue(SansIoVenue):
         cause, number = map(int, pick(fill, 527 if "|527=" in fill else 17).replace("T", "").split("-")[2:])
         if "|527=" not in fill:  # FIX 4.2 has no trade ID. The taker's fills have the ordinals 2, 4 and so on.
             number //= 2
-        self.sequence("sym-1", "operator", encode(AmendTrade(cause, number, price, quantity, "ops", "test")))
+        self.sequence(
+            "sym-1",
+            "operator",
+            encode(amend_trade(cause, trade_number=number, price=price, quantity=quantity, who="ops", why="test")),
+        )
         (report,) = self.receive("CL1")
         validate_report(report, BY_BEGIN_STRING[self._begin_string])
         return report

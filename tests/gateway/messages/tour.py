@@ -9,13 +9,10 @@ from msgspec import structs
 from exchange.records.codec import Payload, encode
 from exchange.records.trading.clock import TICK_PAYLOAD
 from exchange.records.trading.operator_commands import (
-    AmendTrade,
     CancelOnBehalf,
     CloseOut,
     InstrumentHalted,
     KillScope,
-    KillSwitchSet,
-    PhaseSet,
 )
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
@@ -26,7 +23,7 @@ from gateway.messages.dictionary.wire_format import Dialect
 from tests.exchange.matching.random_programs import A_DAY
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue
-from tests.kit.records import day_end_at, participant_set
+from tests.kit.records import amend_trade, day_end_at, kill_switch_set, participant_set, phase_set
 
 Frame = list[tuple[int, str]]
 """The fields of a message, from BeginString(8) to CheckSum(10)."""
@@ -121,7 +118,7 @@ class Tour:
         await self.feed.until("|269=2|")
         cause = int(values([answers["TAKER"]], 37)[0].rpartition("-")[2])
         for price, quantity, action in (("9.99", "3", 1), (None, "0", 2)):
-            await self._command(AmendTrade(cause, 1, price, quantity, "ana", "error"))
+            await self._command(amend_trade(cause, price=price, quantity=quantity, who="ana", why="error"))
             await self.feed.until(f"|279={action}|269=2|")
         await self._command(CancelOnBehalf(int(values([answers["DATE"]], 37)[0].rpartition("-")[2]), "ana", ""))
 
@@ -137,11 +134,11 @@ class Tour:
             await _ask(self.trader, "AF", "584=PRODUCT|585=3|", "|584=PRODUCT|")
 
     async def _hold_auction(self) -> None:
-        await self._command(PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "ana", ""))
+        await self._command(phase_set(TradingPhase.CLOSING_AUCTION, who="ana"))
         await self._running.command("sym-1", "clock", [TICK_PAYLOAD])
         await self.feed.until("|330=")
         await self._request_book("AUCTION", "263=0|264=0|")
-        await self._command(PhaseSet("ALFA", TradingPhase.CLOSED, 0, "ana", ""))
+        await self._command(phase_set(TradingPhase.CLOSED, who="ana"))
         await self.feed.until("|326=18|")
         await self._request_book("CLOSED", "263=0|264=0|")
 
@@ -160,8 +157,8 @@ class Tour:
 
     async def _close_out(self) -> None:
         """Have the venue sell for the killed ACME: an order that it has not sent, a fill and a cancel."""
-        await self._command(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "ana", ""))
-        await self._command(PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "ana", ""))
+        await self._command(kill_switch_set(KillScope.PARTICIPANT, "ACME", who="ana"))
+        await self._command(phase_set(TradingPhase.CONTINUOUS, who="ana"))
         await self._command(participant_set("ACME", credit_check=True), stream="refdata")
         buyer = await self._log_on("BOLT-1")
         await _ask(buyer, "D", f"11=BID|55=ALFA|60={utc_now()}|54=1|38=4|40=2|44=9.50|", "|39=0|")

@@ -1,5 +1,6 @@
 """Sample requests, and the reference data to convert them with."""
 
+from exchange.records.trading.order_entry import Side
 from exchange.reference.venue_state import VenueState
 from tests.kit.records import instrument_set, new_order, rules_set
 
@@ -20,4 +21,4 @@ REPLACE = ORDER | {"11": "C1", "41": "A1"}
 STATUS = {"11": "A1", "55": "ALFA", "54": "1"}
 FIELDS = {"D": ORDER, "F": CANCEL, "G": REPLACE, "H": STATUS}
 SECOND = 1_000_000_000
-ENTERED = new_order(7, 5, "A1", None, "ALFA", 1, 2, 0, 10, 990)
+ENTERED = new_order("A1", Side.BUY, quantity=10, price=990, sequence_index=7, msg_seq_num=5)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from exchange.records.trading.order_entry import InvalidOrder, InvalidReplace, PossDupRequest, RefusedReplace
+from exchange.records.trading.order_entry import InvalidReplace, RefusedReplace
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import Rules
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
@@ -10,7 +10,7 @@ from gateway.limits import GatewayLimits
 from gateway.order_entry.admission import Throttle, admit
 from gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import ENTERED, FIELDS, SECOND, Reference
-from tests.kit.records import rules_set, session_set
+from tests.kit.records import invalid_order, poss_dup_request, rules_set, session_set
 from tests.kit.wire import NINE_O_CLOCK
 
 
@@ -25,11 +25,18 @@ def test_throttled_order_keeps_its_poss_resend_flag() -> None:
         record, must_log_out = admit(entry, session, throttle, order, 0, 0)
         assert not isinstance(record, SessionReject)
         results.append((*record, must_log_out))
-    head = (None, NINE_O_CLOCK, 30 * SECOND, True)
-    rejected = InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.THROTTLED, "")
+    rejected = invalid_order("A1", RejectReason.THROTTLED, sequence_index=7, msg_seq_num=5)
     assert results == [
-        (("sym-1",), PossDupRequest(*head, ENTERED), False),
-        (("sym-1",), PossDupRequest(*head, rejected), False),
+        (
+            ("sym-1",),
+            poss_dup_request(ENTERED, sending_time=NINE_O_CLOCK, stale_after=30 * SECOND, poss_resend=True),
+            False,
+        ),
+        (
+            ("sym-1",),
+            poss_dup_request(rejected, sending_time=NINE_O_CLOCK, stale_after=30 * SECOND, poss_resend=True),
+            False,
+        ),
     ]
 
 

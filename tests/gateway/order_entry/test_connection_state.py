@@ -13,20 +13,30 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.order_entry import (
     DisconnectCompleted,
     GatewayAlive,
-    SessionConnected,
     SessionDisconnected,
+    Side,
 )
 from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
 from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
 from gateway.sessions.handler import ConnectionEnd
 from tests.kit.decoders import with_rules
-from tests.kit.records import instrument_set, new_order, participant_set
+from tests.kit.records import instrument_set, new_order, participant_set, session_connected
 
 ENABLED = DisconnectSettings(cancels=True, grace_ticks=2)
 
 
 def report(fencing_token: int, canceled_for: int, good_till_cancel: bool = False) -> tuple[object, ...]:
-    return ConnectionStateReported(9, 0, 1, "ACME", "CL1", b"", fencing_token, canceled_for, good_till_cancel)
+    return ConnectionStateReported(
+        cause=9,
+        ordinal=0,
+        transact_time=1,
+        participant="ACME",
+        session="CL1",
+        route=b"",
+        fencing_token=fencing_token,
+        canceled_for=canceled_for,
+        good_till_cancel=good_till_cancel,
+    )
 
 
 def test_logon_overrides_the_cancel_on_disconnect_setting() -> None:
@@ -35,7 +45,7 @@ def test_logon_overrides_the_cancel_on_disconnect_setting() -> None:
     assert [ENABLED.at_logon(fields).cancels for fields in logons] == [True, False, True]
     connection_state = SessionConnectionState(("sym-1",), settings.at_logon({b"8013": b"Y"}), 5)
     assert connection_state.begin("gateway-1", 4, 2, 17) == encode(
-        SessionConnected(2, 17, 5, "gateway-1", 4, True, 7, False)
+        session_connected(fencing_token=5, instance_id=4, cancels=True, grace_ticks=7, sequence_index=2, msg_seq_num=17)
     )
 
 
@@ -149,7 +159,7 @@ class Network:
         if dies_at < len(steps):
             return self.die()
         self.complete(timed_out=True)
-        order = new_order(1, 2, str(self.fencing_token), None, "ABC", 1, 2, 0, 1, 9)
+        order = new_order(str(self.fencing_token), Side.BUY, quantity=1, price=9, symbol="ABC", msg_seq_num=2)
         return self.write_session(encode(order))
 
     def complete(self, timed_out: bool = False) -> None:
@@ -232,7 +242,7 @@ def test_a_partition_that_was_down_cancels_before_anything_newer() -> None:
         network.sequence("sym-1", "clock", b"")
     assert network.orders["sym-1", 1] == "canceled"
     network.log_on()
-    crossing = encode(new_order(1, 3, "7", None, "ABC", 2, 2, 0, 1, 9))
+    crossing = encode(new_order("7", Side.SELL, quantity=1, price=9, symbol="ABC", msg_seq_num=3))
     network.write("sym-2", "orders/ACME/CL1", crossing)
     network.start_partition("sym-2")
     assert network.orders["sym-2", 1] == "canceled", "it must not trade with the later order"

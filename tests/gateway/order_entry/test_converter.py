@@ -10,15 +10,14 @@ from msgspec.structs import replace
 from exchange.records.codec import encode
 from exchange.records.kinds import Kind
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidCancel,
-    InvalidOrder,
-    InvalidReplace,
+    NO_ORDER,
     OrderStreamPayload,
+    OrderType,
     PossDupRequest,
-    ReplaceOrder,
     Request,
+    Side,
     StatusRequest,
+    TimeInForce,
     decode_order_stream,
 )
 from exchange.records.trading.reject_reasons import RejectReason
@@ -26,7 +25,17 @@ from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.fix.reject_reasons import SessionRejectReason
 from gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import CANCEL, ENTERED, FIELDS, ORDER, REPLACE, SECOND, STATUS, Reference
-from tests.kit.records import UNITS, instrument_set, new_order
+from tests.kit.records import (
+    UNITS,
+    cancel_order,
+    instrument_set,
+    invalid_cancel,
+    invalid_order,
+    invalid_replace,
+    new_order,
+    replace_order,
+    status_request,
+)
 from tests.kit.wire import NINE_O_CLOCK
 
 ALL_UNITS = {"ALFA": UNITS, "BETA": (5, 2, 1, 1), "GAMA": (1, 0, 10, 0)}
@@ -34,6 +43,8 @@ ENTRY = RequestConverter(
     {"sym-1": Reference(ALFA=UNITS, BETA=ALL_UNITS["BETA"]), "sym-2": Reference(GAMA=ALL_UNITS["GAMA"])}
 )
 NUMBERS = "; allowed: above 0, at most 18 digits"
+NUMBERS = {"sequence_index": 7, "msg_seq_num": 5}
+"""The sequence numbers of every message in these tests."""
 
 
 def convert(
@@ -54,23 +65,55 @@ def without(tag: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", ("A1", None, "ALFA", 1, 2, 0, 10, 990)),
-        ({"1": "acc"}, "sym-1", ("A1", "acc", "ALFA", 1, 2, 0, 10, 990)),
-        ({"54": "2", "59": "1"}, "sym-1", ("A1", None, "ALFA", 2, 2, 1, 10, 990)),
-        ({"59": "0"}, "sym-1", ("A1", None, "ALFA", 1, 2, 0, 10, 990)),
-        ({"59": "3", "44": "9.9"}, "sym-1", ("A1", None, "ALFA", 1, 2, 3, 10, 990)),
-        ({"59": "4"}, "sym-1", ("A1", None, "ALFA", 1, 2, 4, 10, 990)),
-        ({"40": "1", "44": "0"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
-        ({"40": "1", "44": "0.00"}, "sym-1", ("A1", None, "ALFA", 1, 1, 0, 10, None)),
-        ({"55": "BETA", "44": "9.95", "38": "2.5"}, "sym-1", ("A1", None, "BETA", 1, 2, 0, 25, 199)),
-        ({"55": "GAMA", "44": "7", "38": "30"}, "sym-2", ("A1", None, "GAMA", 1, 2, 0, 3, 7)),
-        ({"11": "l\x92\xe9", "1": "\xe2\x82\xac"}, "sym-1", ("l\x92\xe9", "\xe2\x82\xac", "ALFA", 1, 2, 0, 10, 990)),
+        ({}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **NUMBERS)),
+        ({"1": "acc"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, account="acc", **NUMBERS)),
+        (
+            {"54": "2", "59": "1"},
+            "sym-1",
+            new_order("A1", Side.SELL, quantity=10, price=990, time_in_force=TimeInForce.GOOD_TILL_CANCEL, **NUMBERS),
+        ),
+        ({"59": "0"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **NUMBERS)),
+        (
+            {"59": "3", "44": "9.9"},
+            "sym-1",
+            new_order("A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL, **NUMBERS),
+        ),
+        (
+            {"59": "4"},
+            "sym-1",
+            new_order("A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.FILL_OR_KILL, **NUMBERS),
+        ),
+        (
+            {"40": "1", "44": "0"},
+            "sym-1",
+            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **NUMBERS),
+        ),
+        (
+            {"40": "1", "44": "0.00"},
+            "sym-1",
+            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **NUMBERS),
+        ),
+        (
+            {"55": "BETA", "44": "9.95", "38": "2.5"},
+            "sym-1",
+            new_order("A1", Side.BUY, quantity=25, price=199, symbol="BETA", units=ALL_UNITS["BETA"], **NUMBERS),
+        ),
+        (
+            {"55": "GAMA", "44": "7", "38": "30"},
+            "sym-2",
+            new_order("A1", Side.BUY, quantity=3, price=7, symbol="GAMA", units=ALL_UNITS["GAMA"], **NUMBERS),
+        ),
+        (
+            {"11": "l\x92\xe9", "1": "\xe2\x82\xac"},
+            "sym-1",
+            new_order("l\x92\xe9", Side.BUY, quantity=10, price=990, account="\xe2\x82\xac", **NUMBERS),
+        ),
     ],
 )
 def test_an_order_goes_to_its_symbols_partition_in_ticks_and_lots(
-    changes: dict[str, str], partition: str, record: tuple[Any, ...]
+    changes: dict[str, str], partition: str, record: Request
 ) -> None:
-    assert convert("D", ORDER | changes) == (partition, new_order(7, 5, *record, units=ALL_UNITS[record[2]]))
+    assert convert("D", ORDER | changes) == (partition, record)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +150,9 @@ def test_invalid_order_goes_to_the_home_partition(
 ) -> None:
     partition, record = convert("D", fields | {"1": "acc"})
     assert partition == "sym-9"
-    assert replace(record, amounts=b"") == InvalidOrder(7, 5, b"", "A1", "acc", fields["55"], 1, reject_reason, detail)
+    assert replace(record, amounts=b"") == invalid_order(
+        "A1", reject_reason, detail=detail, symbol=fields["55"], account="acc", **NUMBERS
+    )
 
 
 @pytest.mark.parametrize(
@@ -142,7 +187,9 @@ def test_cancel_is_routed_by_order_id_and_otherwise_by_symbol(
     fields = CANCEL | changes
     assert convert("F", fields) == (
         partition,
-        CancelOrder(7, 5, b"", "C1", "A1", position, fields["55"], 2),
+        cancel_order(
+            "C1", orig_cl_ord_id="A1", order_position=position, symbol=fields["55"], side=Side.SELL, **NUMBERS
+        ),
     )
 
 
@@ -154,27 +201,66 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
     ):
         assert convert("F", CANCEL | {"55": "\xd6MEGA", "37": order_id}) == (
             partition,
-            InvalidCancel(7, 5, b"", "C1", "A1", position, "\xd6MEGA", 2, RejectReason.UNKNOWN_SYMBOL, "\xd6MEGA"),
+            invalid_cancel(
+                "C1",
+                RejectReason.UNKNOWN_SYMBOL,
+                orig_cl_ord_id="A1",
+                detail="\xd6MEGA",
+                order_position=position,
+                symbol="\xd6MEGA",
+                side=Side.SELL,
+                **NUMBERS,
+            ),
         )
 
 
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", ("C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990)),
-        ({"1": "acc", "59": "0", "37": "sym-1-41"}, "sym-1", ("C1", "A1", 41, "ALFA", "acc", 1, 2, 0, 10, 990)),
-        ({"55": "GAMA", "44": "7", "38": "30", "59": "1"}, "sym-2", ("C1", "A1", None, "GAMA", None, 1, 2, 1, 3, 7)),
-        ({"37": "sym-7-41"}, "sym-1", ("C1", "A1", -1, "ALFA", None, 1, 2, None, 10, 990)),
+        ({}, "sym-1", replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **NUMBERS)),
+        (
+            {"1": "acc", "59": "0", "37": "sym-1-41"},
+            "sym-1",
+            replace_order(
+                "C1",
+                orig_cl_ord_id="A1",
+                order_position=41,
+                quantity=10,
+                price=990,
+                time_in_force=TimeInForce.DAY,
+                account="acc",
+                **NUMBERS,
+            ),
+        ),
+        (
+            {"55": "GAMA", "44": "7", "38": "30", "59": "1"},
+            "sym-2",
+            replace_order(
+                "C1",
+                orig_cl_ord_id="A1",
+                symbol="GAMA",
+                quantity=3,
+                price=7,
+                time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+                units=ALL_UNITS["GAMA"],
+                **NUMBERS,
+            ),
+        ),
+        (
+            {"37": "sym-7-41"},
+            "sym-1",
+            replace_order("C1", orig_cl_ord_id="A1", order_position=NO_ORDER, quantity=10, price=990, **NUMBERS),
+        ),
     ],
 )
 def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
-    changes: dict[str, str], partition: str, record: tuple[Any, ...]
+    changes: dict[str, str], partition: str, record: Request
 ) -> None:
-    assert convert("G", REPLACE | changes) == (partition, ReplaceOrder(7, 5, b"", *record, ALL_UNITS[record[3]]))
+    assert convert("G", REPLACE | changes) == (partition, record)
 
 
 def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> None:
-    replace = ReplaceOrder(7, 5, b"", "C1", "A1", 41, "ALFA", None, 1, 2, None, 10, 990, UNITS)
+    replace = replace_order("C1", orig_cl_ord_id="A1", order_position=41, quantity=10, price=990, **NUMBERS)
     assert convert("G", REPLACE | {"37": "sym-2-41"}) == ("sym-2", replace)
 
 
@@ -194,25 +280,39 @@ def test_invalid_replace_goes_to_the_partition_of_its_order(
 ) -> None:
     fields = REPLACE | changes
     for order_id, where, position in (({}, partition, None), ({"37": "sym-1-41"}, "sym-1", 41)):
-        record = InvalidReplace(7, 5, b"", "C1", "A1", position, fields["55"], 1, reject_reason, detail)
+        record = invalid_replace(
+            "C1",
+            reject_reason,
+            orig_cl_ord_id="A1",
+            detail=detail,
+            order_position=position,
+            symbol=fields["55"],
+            **NUMBERS,
+        )
         assert convert("G", fields | order_id) == (where, record)
 
 
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", (None, "A1", None, "ALFA", 1)),
-        ({"790": "Q1", "37": "sym-1-41"}, "sym-1", ("Q1", "A1", 41, "ALFA", 1)),
-        ({"55": "GAMA", "54": "2"}, "sym-2", (None, "A1", None, "GAMA", 2)),
-        ({"55": "OMEGA", "37": "sym-9-41"}, "sym-9", (None, "A1", 41, "OMEGA", 1)),
-        ({"55": "OMEGA", "37": "sym-1-41"}, "sym-1", (None, "A1", 41, "OMEGA", 1)),
-        ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", (None, "A1", 41, "GAMA", 1)),
+        ({}, "sym-1", status_request("A1", **NUMBERS)),
+        ({"790": "Q1", "37": "sym-1-41"}, "sym-1", status_request("A1", request_id="Q1", order_position=41, **NUMBERS)),
+        ({"55": "GAMA", "54": "2"}, "sym-2", status_request("A1", symbol="GAMA", side=Side.SELL, **NUMBERS)),
+        (
+            {"55": "OMEGA", "37": "sym-9-41"},
+            "sym-9",
+            status_request("A1", order_position=41, symbol="OMEGA", **NUMBERS),
+        ),
+        (
+            {"55": "OMEGA", "37": "sym-1-41"},
+            "sym-1",
+            status_request("A1", order_position=41, symbol="OMEGA", **NUMBERS),
+        ),
+        ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", status_request("A1", order_position=41, symbol="GAMA", **NUMBERS)),
     ],
 )
-def test_status_request_is_routed_like_a_cancel(
-    changes: dict[str, str], partition: str, record: tuple[Any, ...]
-) -> None:
-    assert convert("H", STATUS | changes) == (partition, StatusRequest(7, 5, b"", *record))
+def test_status_request_is_routed_like_a_cancel(changes: dict[str, str], partition: str, record: Request) -> None:
+    assert convert("H", STATUS | changes) == (partition, record)
 
 
 @pytest.mark.parametrize("msg_type", ["F", "G"])
@@ -289,14 +389,28 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, Order
     [
         ("D", AGAIN, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False), ENTERED),
         ("D", {"97": "Y", "52": "20260105-09:00:00"}, "sym-1", (None, NINE_O_CLOCK, 30 * SECOND, True), ENTERED),
-        ("D", AGAIN | {"97": "Y", "44": "9.901"}, "sym-9",
-         (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
-         InvalidOrder(7, 5, b"", "A1", None, "ALFA", 1, RejectReason.PRICE_OFF_TICK, "9.901; tick size 0.01",
-                      b"38=10\x0144=9.901\x01")),
-        ("G", AGAIN | {"97": "Y"}, "sym-1", (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
-         ReplaceOrder(7, 5, b"", "C1", "A1", None, "ALFA", None, 1, 2, None, 10, 990, UNITS)),
+        (
+            "D",
+            AGAIN | {"97": "Y", "44": "9.901"},
+            "sym-9",
+            (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, True),
+            invalid_order(
+                "A1",
+                RejectReason.PRICE_OFF_TICK,
+                detail="9.901; tick size 0.01",
+                amounts=b"38=10\x0144=9.901\x01",
+                **NUMBERS,
+            ),
+        ),
+        (
+            "G",
+            AGAIN | {"97": "Y"},
+            "sym-1",
+            (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
+            replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **NUMBERS),
+        ),
     ],
-)  # fmt: skip
+)
 def test_resent_request_is_routed_normally_and_carries_its_sending_times(
     msg_type: str, changes: dict[str, str], partition: str, times: tuple[Any, ...], request_: Request
 ) -> None:
@@ -323,15 +437,23 @@ def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
     fields = ORDER | {"210": "9.50"} | changes
     partition, record = convert_slow_path("D", fields)
     assert partition == "sym-9"
-    assert replace(record, amounts=b"") == InvalidOrder(7, 5, b"", "A1", None, fields["55"], 1, reject_reason, detail)
+    assert replace(record, amounts=b"") == invalid_order(
+        "A1", reject_reason, detail=detail, symbol=fields["55"], **NUMBERS
+    )
 
 
 def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
     entry = RequestConverter({"sym-1": Reference(**{"EUR/USD": (1, 2, 1, 0)})})
     order = ORDER | {"55": "EUR/USD"}
     assert convert("D", order | {"15": "EUR"}, entry) == convert("D", order, entry)
-    reject = RejectReason.UNSUPPORTED_TERM, "Currency(15)=USD; omit it or send EUR"
-    record = InvalidOrder(7, 5, b"", "A1", None, "EUR/USD", 1, *reject, b"38=10\x0144=9.90\x01")
+    record = invalid_order(
+        "A1",
+        RejectReason.UNSUPPORTED_TERM,
+        detail="Currency(15)=USD; omit it or send EUR",
+        symbol="EUR/USD",
+        amounts=b"38=10\x0144=9.90\x01",
+        **NUMBERS,
+    )
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
 

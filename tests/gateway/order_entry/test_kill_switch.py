@@ -1,12 +1,12 @@
 """What members see while a kill switch is active."""
 
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
 from tests.kit.fix_client import utc_now, values
 from tests.kit.in_process_venue import Venue
-from tests.kit.records import participant_set
+from tests.kit.records import kill_switch_set, participant_set
 from tests.kit.symbol_partition import BUY, SymbolPartition
 
 BLOCKED = "KILL_SWITCH: the operator has blocked order entry"
@@ -17,7 +17,7 @@ async def test_killed_session_can_only_cancel_and_request_status(running: Venue)
     for client, cl_ord_id in ((killed, "A1"), (other, "A2")):
         await client.order(cl_ord_id, "buy 10 ALFA 9.90")
         await client.frames(1)
-    await running.command("sym-1", "operator", [encode(KillSwitchSet(KillScope.SESSION, "ACME-1", True, "jo", ""))])
+    await running.command("sym-1", "operator", [encode(kill_switch_set(KillScope.SESSION, "ACME-1", who="jo"))])
     (canceled,) = await killed.frames(1)
     assert "|150=4|39=4|11=A1|" in canceled
     assert canceled.endswith(f"|378=8|58={BLOCKED}|")
@@ -43,18 +43,17 @@ def test_switches_are_independent_and_cover_later_participants() -> None:
         (KillScope.PARTICIPANT, "DUNE"),
         (KillScope.SESSION, "DUNE-1"),
     )
-    for switch in (venue_switch, participant, session):
-        partition.put("operator", KillSwitchSet(*switch, True, "jo", ""))
+    for scope, name in (venue_switch, participant, session):
+        partition.put("operator", kill_switch_set(scope, name, who="jo"))
     partition.put("refdata", participant_set("DUNE"))
     details = []
-    for number, switch in enumerate((venue_switch, participant, session)):
+    for number, (scope, name) in enumerate((venue_switch, participant, session)):
         partition.restart()
         (rejected,) = partition.order("DUNE-1", f"A{number}", BUY, 1, 990)
         assert isinstance(rejected, OrderRejected)
         assert rejected.reject_reason is RejectReason.KILL_SWITCH
         details.append(rejected.detail)
-        assert list(map(type, partition.put("operator", KillSwitchSet(*switch, False, "jo", "")))) == [
-            KillSwitchChanged
-        ]
+        lifted = partition.put("operator", kill_switch_set(scope, name, active=False, who="jo"))
+        assert list(map(type, lifted)) == [KillSwitchChanged]
     assert details == ["the venue", "participant DUNE", "session DUNE-1"]
     assert list(map(type, partition.order("DUNE-1", "B", BUY, 1, 990))) == [OrderAccepted]

@@ -10,11 +10,11 @@ from structlog.testing import capture_logs
 
 from exchange.records.codec import encode
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import MassCancel
 from gateway.limits import GatewayLimits
 from gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, tick, venue
+from tests.kit.records import mass_cancel
 from tests.kit.waiting import until
 
 GATEWAY_TIMEOUT = "client disconnected because a partition has not heard from this gateway"
@@ -261,7 +261,9 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply(running: 
     client = await running.logged_on()
     owned = running.session().owned
     assert owned is not None
-    request = MassCancel(owned.fix.sequence_index, client.number, b"", "M1", 7, None, None, False, SYMBOL_PARTITIONS)
+    request = mass_cancel(
+        "M1", targets=SYMBOL_PARTITIONS, sequence_index=owned.fix.sequence_index, msg_seq_num=client.number
+    )
     writer = running.orders().writers["sym-1"]
     writer.stage([encode(request)])
     await writer.wait_settled()

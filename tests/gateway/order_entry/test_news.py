@@ -22,7 +22,15 @@ def translate(version: Version, msg_type: bytes, body: bytes) -> tuple[bytes, by
 
 
 async def publish(running: Venue, headline: str, *participants: str) -> None:
-    item = NewsPublished("1f", headline, "", participants or None, "user-1", "jane", "")
+    item = NewsPublished(
+        id="1f",
+        headline=headline,
+        text="",
+        participants=participants or None,
+        public_partition="user-1",
+        who="jane",
+        key="",
+    )
     await running.command("sym-1", "emergency/operator/news", [encode(item)])
 
 
@@ -36,7 +44,10 @@ async def publish(running: Venue, headline: str, *participants: str) -> None:
     ],
 )
 def test_any_text_is_valid_in_every_version(headline: str, text: str, is_private: bool, expected: str) -> None:
-    message = operator_news(NewsDelivered(7, TIME, "1f", headline, text, is_private), "ACME")
+    message = operator_news(
+        NewsDelivered(symbol_position=7, time=TIME, id="1f", headline=headline, text=text, is_private=is_private),
+        "ACME",
+    )
     for version in Version:
         msg_type, body = translate(version, *message)
         assert body.decode().replace("\x01", "|") == expected.replace("42=T", "42=20260105-09:00:00.123")
@@ -46,7 +57,12 @@ def test_any_text_is_valid_in_every_version(headline: str, text: str, is_private
 
 @pytest.mark.parametrize("version", Version)
 def test_the_venues_own_dictionaries_accept_news(tmp_path: Path, version: Version) -> None:
-    _, body = translate(version, *operator_news(NewsDelivered(7, TIME, "1f", "雨", "é", True), "ACME"))
+    _, body = translate(
+        version,
+        *operator_news(
+            NewsDelivered(symbol_position=7, time=TIME, id="1f", headline="雨", text="é", is_private=True), "ACME"
+        ),
+    )
     header = "35=B|49=ORDINAL|56=ACME-1|34=2|52=20260105-09:00:00|"
     frame = framed(header + body.decode(), version.begin_string)
     validate_frame(frame, *own_dictionaries(version, Dialect.STRICT, tmp_path, Port.ORDER_ENTRY))

@@ -4,12 +4,11 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading import clock, operator_commands, reference_data
-from exchange.records.trading.operator_commands import PhaseSet
 from exchange.records.trading.phases import TradingPhase
 from gateway.fix.dictionary.tags import Version
 from tests.gateway.rejects import ORDER_TYPE_REJECTS
 from tests.kit.dictionaries import validate_report
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import instrument_set, participant_set, phase_set
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import split_tags
 
@@ -34,7 +33,9 @@ class Market:
         return [self._select(report, tags) for report in self.venue.receive(session)]
 
     def set_phase(self, phase: TradingPhase) -> None:
-        self.venue.sequence("sym-2", operator_commands.STREAM, encode(PhaseSet("XYZ", phase, 0, "ops", "test")))
+        self.venue.sequence(
+            "sym-2", operator_commands.STREAM, encode(phase_set(phase, symbol="XYZ", who="ops", why="test"))
+        )
 
     def _select(self, report: str, tags: str) -> str:
         validate_report(report, self.version)

@@ -5,11 +5,11 @@ from itertools import product
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import PhaseSet
 from exchange.records.trading.phases import TradingPhase
 from gateway.fix.dictionary.tags import Version
 from gateway.messages.dictionary.message_table import fields, inbound_messages
 from gateway.messages.dictionary.wire_format import Dialect
+from tests.kit.records import phase_set
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import stamp
 
@@ -64,7 +64,7 @@ def test_reported_terms_are_accepted_in_every_request(version: Version) -> None:
     assert [member.repeat("D", report)[150] for report in immediate] == ["0", "0"]
     to_limit = member.send("D", "54=1|38=9|40=K|")
     assert member.repeat("F", member.repeat("G", to_limit))[150] == "4"
-    member.venue.sequence("sym-1", "operator", encode(PhaseSet("ABC", TradingPhase.OPENING_AUCTION, 0, "ops", "")))
+    member.venue.sequence("sym-1", "operator", encode(phase_set(TradingPhase.OPENING_AUCTION, symbol="ABC", who="ops")))
     for order_type, time_in_force in product(TYPES, TIMES_IN_FORCE):
         if "99=" not in order_type or time_in_force not in ("59=2|", "59=7|"):
             reports.append(member.check(f"54=1|38=9|{order_type}{time_in_force}"))

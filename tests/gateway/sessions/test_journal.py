@@ -11,7 +11,16 @@ def test_large_report_batch_is_split_across_records() -> None:
     """This happens when a mass cancel ends 100,000 orders."""
     journal = SessionJournal(JournalState(1), 0, 1)
     starts = range(0, 100_000, 4_000)
-    sent = [ReportsSent(1 + start, 5, 0, range(2**40 + start, 2**40 + start + 4_000), False) for start in starts]
+    sent = [
+        ReportsSent(
+            msg_seq_num=1 + start,
+            sending_time=5,
+            stream=0,
+            positions=range(2**40 + start, 2**40 + start + 4_000),
+            poss_resend=False,
+        )
+        for start in starts
+    ]
     payloads = journal.record_used(sent, ["sym-1/ACME"])
     assert max(map(len, payloads)) < 70_000
     records = [record for record in map(decode_journal_record, payloads) if isinstance(record, MessagesSent)]
@@ -35,7 +44,9 @@ def journal_of_reports(count: int) -> SessionJournal:
     """Return a journal with one report per record: message 3 is from sym-2, and all others are from sym-1."""
     journal = SessionJournal(JournalState(1), 1, 1)
     for number in range(1, count + 1):
-        sent = ReportsSent(number, number, int(number == 3), [10 * number], False)
+        sent = ReportsSent(
+            msg_seq_num=number, sending_time=number, stream=int(number == 3), positions=[10 * number], poss_resend=False
+        )
         journal.record_used([sent], ["sym-1/ACME", "sym-2/ACME"])
     return journal
 

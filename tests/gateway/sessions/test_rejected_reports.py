@@ -65,7 +65,9 @@ async def test_feed_heartbeat_does_not_count(running: Venue) -> None:
 
 async def test_operators_news_does_not_count_whatever_its_headline(running: Venue) -> None:
     client = await running.logged_on("ACME-1")
-    item = NewsPublished("1f", "CONTRACT_SETTLED", "", None, "user-1", "jane", "")
+    item = NewsPublished(
+        id="1f", headline="CONTRACT_SETTLED", text="", participants=None, public_partition="user-1", who="jane", key=""
+    )
     await running.command("sym-1", "emergency/operator/news", [encode(item)])
     assert await reject(running, client, await read_news(client, "CONTRACT_SETTLED")) == 0
 

@@ -8,12 +8,12 @@ from itertools import product
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
 from gateway.fix.codec.fields import timestamp_text
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, set_schedule, venue
+from tests.kit.records import records_lost
 from tests.kit.waiting import until
 
 REQUESTS = {
@@ -35,7 +35,7 @@ async def announced(name: str, old_number: int, cause: str, days: Days) -> Async
         if cause == "schedule":
             days.passed = 1
         else:
-            restore = RecordsLost("ana", "", 0, 0, 1), InstrumentResumed("ALFA", "ana", "")
+            restore = records_lost(next_id=1, who="ana", why=""), InstrumentResumed("ALFA", "ana", "")
             commands = restore if cause == "restore" else (SessionReset(name, "ana", ""),)
             end = await running.command("sym-1", "operator", [*map(encode, commands)])
             await until(lambda: running.gateway._references["sym-1"].commands_end == end)
@@ -164,7 +164,7 @@ async def test_reports_from_before_a_loss_are_possible_resends(running: Venue, n
     await running.released()
     await bolt.order("B1", "sell 10 ALFA 9.90")
     await bolt.until("|150=F|")
-    loss = RecordsLost("ana", "", 0, 0, running.sequencer.appenders["sym-1"].end)
+    loss = records_lost(next_id=running.sequencer.appenders["sym-1"].end, who="ana", why="")
     end = await running.command("sym-1", "operator", [encode(loss)])
     await until(lambda: running.gateway._references["sym-1"].commands_end == end)
     client = await running.logging_on(name, 1, RESET_FLAG)

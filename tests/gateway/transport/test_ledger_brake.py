@@ -28,9 +28,34 @@ def encode_fill(time: int) -> bytes:
 
 
 def encode_transaction(time: int, is_trade: bool, forwarding_ms: int = 0) -> bytes:
-    trade = TradeExecuted(1, 1, time, "ALFA", "ALFA", "USD", 1, 2, 1, 0, "ACME", "BOLT", buyer_is_maker=True)
+    trade = TradeExecuted(
+        cause=1,
+        number=1,
+        transact_time=time,
+        symbol="ALFA",
+        base="ALFA",
+        quote="USD",
+        price=1,
+        price_decimals=2,
+        quantity=1,
+        quantity_decimals=0,
+        buyer="ACME",
+        seller="BOLT",
+        buyer_is_maker=True,
+    )
     operation = trade if is_trade else Deposit("ACME", "USD", 1)
-    return encode(Transaction(1, time + forwarding_ms * MS, "", 0, "", "", operation, Status.OK))
+    return encode(
+        Transaction(
+            id=1,
+            time=time + forwarding_ms * MS,
+            source="",
+            source_position=0,
+            reference="",
+            submitter="",
+            operation=operation,
+            status=Status.OK,
+        )
+    )
 
 
 @dataclass

@@ -196,7 +196,10 @@ def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest
     for symbol, volume in VOLUMES[release.name].items():
         partition = "sym-2" if symbol in ("GAMA", "DLTA") else "sym-1"
         end = history.partitions[partition].end
-        source, page = TapeSource(Place(before, partition, end), end), PageQuery(symbol, "1d", 0, Place(before), 9)
+        source, page = (
+            TapeSource(Place(before, partition, end), end),
+            PageQuery(symbol, interval="1d", start=0, before=Place(before), limit=9),
+        )
         (candle,) = run_tape_query.read_page(history, TapeQuery(page, [source], (1, 2, 1, 0))).candles
         assert (candle.start, candle.volume) == ("2031-03-05T00:00:00.000000Z", str(volume))
 

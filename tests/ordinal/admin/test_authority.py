@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from exchange.hosting.pending_commands import PendingCommands
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from ordinal import AsyncClient
 from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
@@ -20,6 +20,7 @@ from ordinal.client import AdminClient, ApiError, Instrument, Token, connect_adm
 from ordinal.config.deployment import load_deployment
 from ordinal.errors import UnreachableError
 from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_demo
+from tests.kit.records import kill_switch_set
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for
 
@@ -147,7 +148,7 @@ async def test_begun_command_is_completed_but_a_list_of_commands_ends(
 
 async def test_revoked_token_neither_adds_nor_removes_a_pending_command(tmp_path: Path) -> None:
     deployment = deploy_stopped_demo(tmp_path)
-    kill, unkill = (KillSwitchSet(KillScope.VENUE, "", active, "token:desk", "") for active in (True, False))
+    kill, unkill = (kill_switch_set(KillScope.VENUE, active=active, who="token:desk") for active in (True, False))
     with pytest.raises(ApiError, match="revoked"):
         await run_emergency_command(deployment, kill, authorize=refuse)
     assert not PendingCommands(tmp_path).read()

@@ -12,7 +12,6 @@ from msgspec import structs
 from exchange.records.codec import encode
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import CommandRejected
-from exchange.streams.api import ReadRun
 from exchange.telemetry.status_socket import serve_status
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.operator_peer import Confirmation, operator_peer
@@ -21,6 +20,7 @@ from ordinal.client import AdminClient, ApiError, SetPhase
 from ordinal.config.deployment import resolve_deployment
 from ordinal.errors import UnreachableError
 from tests.kit.configs import demo_venue
+from tests.kit.records import read_run
 from tests.kit.running_venue import RunningVenue
 from tests.ordinal.monitor.demo_status import ACME_SESSION, hosted, process_status
 
@@ -51,11 +51,13 @@ async def test_matcher_timeout_reports_the_position_and_the_command_applies_late
 
 def test_only_the_matchers_answers_to_earlier_records_count_as_progress() -> None:
     confirmation = Confirmation(SimpleNamespace(partition="sym-1", name="operator", next=0), 1, await_matcher=True)
-    confirmation.on_records(ReadRun("operator", 100, 0, 0, 0, [b""]))
+    confirmation.on_records(read_run("operator", [b""], position=100))
     progress = []
     for position, cause in enumerate((98, 99, 101), 102):
-        answer = encode(CommandRejected(cause, 0, 0, RejectReason.NOTHING_TO_DO, ""))
-        confirmation.on_records(ReadRun("tape", position, position, 0, 0, [answer]))
+        answer = encode(
+            CommandRejected(cause, ordinal=0, transact_time=0, reject_reason=RejectReason.NOTHING_TO_DO, detail="")
+        )
+        confirmation.on_records(read_run("tape", [answer], position=position, first=position))
         progress.append(confirmation.earlier_runs)
     assert progress == [1, 2, 2]
 

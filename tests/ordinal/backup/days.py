@@ -14,8 +14,7 @@ from exchange.matching.matcher import Matcher
 from exchange.partitioners.user_partitioner import UserPartitioner
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from exchange.records.platform.decoder_commands import DecoderActivated
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import Side, TimeInForce
 from exchange.streams.access import Access
 from exchange.streams.api import COMMITTED_1
 from exchange.streams.limits import StreamLimits
@@ -27,7 +26,7 @@ from exchange.streams.retention import Retention
 from tests.kit.configs import demo_venue
 from tests.kit.local_streams import append, client, sequencer
 from tests.kit.logs import REFDATA
-from tests.kit.records import new_order
+from tests.kit.records import decoder_activated, new_order
 from tests.kit.waiting import until
 
 DATA = Path("data")
@@ -78,7 +77,7 @@ def run_day(
 
 
 def activate(version: str, position: int) -> tuple[str, str, bytes]:
-    return "command", "operator", encode(DecoderActivated("matcher", "sym-1", position, version, "", "ana", ""))
+    return "command", "operator", encode(decoder_activated("matcher", position=position, version=version))
 
 
 def list_checkpoints() -> list[Checkpoint]:
@@ -86,8 +85,16 @@ def list_checkpoints() -> list[Checkpoint]:
 
 
 def _order(number: int) -> bytes:
-    terms = Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050
-    return encode(new_order(1, number, f"C{number}", None, "ALFA", *terms))
+    return encode(
+        new_order(
+            f"C{number}",
+            Side.BUY,
+            quantity=5,
+            price=1050,
+            time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+            msg_seq_num=number,
+        )
+    )
 
 
 def apply_retention(history: str, segments: int) -> None:

@@ -18,7 +18,6 @@ from exchange.hosting.local_storage import find_unaccepted_damage
 from exchange.matching.matcher import Matcher
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
-from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.positions import Outputs
 from exchange.streams.local.protocol.block import HEADER_SIZE
 from exchange.streams.local.storage.disk import DISK
@@ -36,6 +35,7 @@ from exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from tests.kit.configs import write_demo
+from tests.kit.records import position_quarantined
 from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, apply_retention, list_checkpoints, run_day
 from tests.ordinal.backup.nights import REMOVES
 from tests.ordinal.history.audit.outsider import select_lines
@@ -222,7 +222,7 @@ def test_late_checkpoint_of_an_earlier_version_is_not_proved(ordinal: Command, m
 
 
 def test_quarantine_of_an_audited_order_fails(ordinal: Command) -> None:
-    run_day(("command", "operator", encode(PositionQuarantined("matcher", "sym-1", 6, "ana", ""))))
+    run_day(("command", "operator", encode(position_quarantined("matcher", position=6))))
     check_fails(ordinal, 2, "tape[0] differs from sym-1")
 
 

@@ -22,7 +22,9 @@ from exchange.telemetry.status import (
 from exchange.telemetry.status_socket import serve_status
 from ordinal.cli.health_command import run_command
 
-CHILDREN = [ChildStatus(name, 1, ProcessState.RUNNING, 0, None) for name in ("matcher-a", "monitor")]
+CHILDREN = [
+    ChildStatus(name, pid=1, state=ProcessState.RUNNING, deaths=0, last_death=None) for name in ("matcher-a", "monitor")
+]
 OPEN = {"node": NodeStatus(CHILDREN, open=True, ready=True)}
 READY = ProcessStatus(ready=True)
 DISCONNECTED = ProcessStatus(ready=False, sequencers={"sequencer": LinkStatus(False, "connection refused")})
@@ -30,7 +32,15 @@ DEGRADED = HostStatus({"monitor": MonitorStatus(Health("degraded", ()), ready=Tr
 FAILED = HostStatus(
     {
         "monitor": MonitorStatus(
-            Health("failed", (Check("sym-1", False, False, False, 0, "ticks have stopped"),)), ready=True
+            Health(
+                "failed",
+                (
+                    Check(
+                        "sym-1", connected=False, caught_up=False, current=False, age_s=0, reason="ticks have stopped"
+                    ),
+                ),
+            ),
+            ready=True,
         )
     },
     ready=True,

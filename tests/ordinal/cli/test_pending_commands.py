@@ -11,7 +11,7 @@ import pytest
 
 from exchange.hosting import pending_commands
 from exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.controls import emergency, pending
 from ordinal.admin.controls.emergency import run_emergency_command
@@ -23,11 +23,12 @@ from ordinal.monitor.pending_rows import list_pending_commands
 from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_cluster, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin
+from tests.kit.records import kill_switch_set
 from tests.kit.running_venue import RunningVenue, records, running_venue
 from tests.kit.waiting import wait_for
 
 PATIENT = "\n[limits]\nstall_timeout_ms = 120_000\nhang_timeout_s = 600\n"
-KILL_ACME = KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "ana", "")
+KILL_ACME = kill_switch_set(KillScope.PARTICIPANT, "ACME", who="ana")
 
 
 def list_pending(venue: RunningVenue) -> list[tuple[str, str, str, list[str]]]:
@@ -135,7 +136,7 @@ async def test_hung_venue_gets_one_instruction_for_each_command(
         await run_emergency_command(deployment, KILL_ACME)
     assert killed.value.lines[0] == "cannot look up the participant ACME, because a partition does not respond"
     with pytest.raises(UnreachableError) as lifted:
-        await run_emergency_command(deployment, KillSwitchSet(KillScope.PARTICIPANT, "ACME", False, "ana", ""))
+        await run_emergency_command(deployment, kill_switch_set(KillScope.PARTICIPANT, "ACME", active=False, who="ana"))
     assert lifted.value.lines[0] == (
         "pending kill switch of participant ACME removed, but the log may have it too; "
         "repeat the command once the venue responds"

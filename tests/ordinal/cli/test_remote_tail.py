@@ -16,7 +16,7 @@ async def test_loss_is_reported_although_following_never_ends() -> None:
         return msgspec.json.encode(Streams([PartitionEntry("sym-1", 99, ["tape"], [LostRange(7, 90)])], []))
 
     notices: list[str] = []
-    query = TailQuery("sym-1", 0, None, "tape", "committed:1", True, None)
+    query = TailQuery("sym-1", first=0, end=None, stream="tape", level="committed:1", follow=True, last=None)
     with pytest.raises(ApiError):
         await RemoteTail(AdminClient(send), query, False, notices.append).run(print)
     assert notices == ["sym-1: the records from position 7 were lost in a restore or an accepted loss"]

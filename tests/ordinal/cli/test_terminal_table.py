@@ -12,8 +12,28 @@ from ordinal.cli.terminal_table import format_table
 
 ORDERS = OpenOrders(
     [
-        OpenOrder("sym-1-9", "ACME", "ACME-1", "first-order-of-the-day", "ALFA", "buy", "9.50", "100", "40"),
-        OpenOrder("sym-1-12", "BOLT", "BOLT-1", "\x1b[2J", "ALFA", "sell", None, "5", "5"),
+        OpenOrder(
+            order_id="sym-1-9",
+            participant="ACME",
+            session="ACME-1",
+            cl_ord_id="first-order-of-the-day",
+            symbol="ALFA",
+            side="buy",
+            price="9.50",
+            quantity="100",
+            open_quantity="40",
+        ),
+        OpenOrder(
+            order_id="sym-1-12",
+            participant="BOLT",
+            session="BOLT-1",
+            cl_ord_id="\x1b[2J",
+            symbol="ALFA",
+            side="sell",
+            price=None,
+            quantity="5",
+            open_quantity="5",
+        ),
     ],
     total=2,
 )
@@ -65,7 +85,15 @@ def test_setting_is_shown_only_if_a_row_does_not_have_its_default(screen: Screen
 
 
 def test_long_text_is_wrapped_between_its_words(screen: Screen) -> None:
-    command = PastCommand("12:00", "sym-1", 7, "halt", "ada", "the issuer has announced a merger", {})
+    command = PastCommand(
+        time="12:00",
+        partition="sym-1",
+        position=7,
+        kind="halt",
+        who="ada",
+        why="the issuer has announced a merger",
+        details={},
+    )
     assert screen.show(PastCommands([command]), 40)[-2:] == ["    why: the issuer has announced a", "        merger"]
 
 

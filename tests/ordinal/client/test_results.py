@@ -13,7 +13,7 @@ from ordinal import ApiError, Balance, Book, Candle, Instrument, Level, to_frame
 from ordinal.client import member
 from ordinal.client.market_data import Moment, Number, format_bound
 
-COIN = Instrument("COIN", "COIN", "USD", Decimal("0.05"), Decimal("0.001"), None)
+COIN = Instrument("COIN", base="COIN", quote="USD", tick=Decimal("0.05"), lot=Decimal("0.001"), min_notional=None)
 NOON = datetime(2030, 1, 31, 12, tzinfo=UTC)
 
 
@@ -79,7 +79,7 @@ def test_balances_and_levels_make_frames() -> None:
     pandas = pytest.importorskip("pandas")
     balances = to_frame({"USD": Balance(*map(Decimal, ("10.5", "0", "2", "8.5", "0")))})
     assert (balances.loc["USD", "available"], set(map(str, balances.dtypes))) == (8.5, {"float64"})
-    book = Book("COIN", [Level(Decimal("9.95"), Decimal(3))], [], None, "continuous", False)
+    book = Book("COIN", bids=[Level(Decimal("9.95"), Decimal(3))], asks=[], last=None, status="continuous", stale=False)
     assert to_frame(book.bids).to_dict("list") == {"price": [9.95], "quantity": [3.0]}
     assert pandas.DataFrame(book.bids).to_dict("list") == {"price": [Decimal("9.95")], "quantity": [3]}
     assert to_frame(book.asks).empty

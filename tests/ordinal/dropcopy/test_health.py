@@ -15,7 +15,9 @@ RESOLVE_HOLE = (
     "run `ordinal dropcopy reconcile CSV --hole 3 --by NAME`"
     " or `ordinal dropcopy accept-loss --hole 3 --by NAME --why TEXT`"
 )
-SOURCE = SourceFacts(9, NOW, True, False, NOW, NOW, None)
+SOURCE = SourceFacts(
+    last_position=9, updated_at=NOW, connected=True, recovering=False, in_sync_at=NOW, current_at=NOW, reason=None
+)
 TRADES = ConsumerFacts("trades", 9, NOW, NOW)
 
 
@@ -90,19 +92,22 @@ def test_only_a_running_consumer_reads_as_not_stopped(trades, expected):
 
 
 def test_a_hole_fails_before_a_consumer_reaches_it():
-    assert assess(holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),)).problems == [
-        f"source: HOLE: hole 3 at log position 10: gap fill; {RESOLVE_HOLE}"
-    ]
+    assert assess(
+        holes=(OpenHole(id=3, position=10, kind="gap_fill", detected_at=NOW, detail="gap fill"),)
+    ).problems == [f"source: HOLE: hole 3 at log position 10: gap fill; {RESOLVE_HOLE}"]
 
 
 def test_an_unrecoverable_hole_is_named_first():
-    holes = OpenHole(3, 10, "gap_fill", NOW, "gap fill"), OpenHole(4, 12, "unrecoverable", NOW, "history removed")
+    holes = (
+        OpenHole(id=3, position=10, kind="gap_fill", detected_at=NOW, detail="gap fill"),
+        OpenHole(id=4, position=12, kind="unrecoverable", detected_at=NOW, detail="history removed"),
+    )
     assert assess(holes=holes).checks[0].reason.startswith("hole 4 at log position 12: history removed")
 
 
 def test_a_hole_does_not_hide_the_state_of_its_recovery():
     source = replace(SOURCE, recovering=True, reason="the venue rejected the trade replay")
-    health = assess(source, holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),))
+    health = assess(source, holes=(OpenHole(id=3, position=10, kind="gap_fill", detected_at=NOW, detail="gap fill"),))
     assert health.problems[0].endswith("(the venue rejected the trade replay)")
 
 
@@ -117,13 +122,17 @@ def test_a_hole_does_not_hide_the_state_of_its_recovery():
     ],
 )
 def test_a_hole_needs_an_operator_only_if_the_recorder_cannot_recover_it(profile, kind, change, remedy):
-    holes = (OpenHole(3, 10, kind, NOW, "skipped"),)
+    holes = (OpenHole(id=3, position=10, kind=kind, detected_at=NOW, detail="skipped"),)
     health = assess(replace(SOURCE, **change), replace(TRADES, stop_code="HOLE"), holes, profile={"name": profile})
     assert health.checks[1].reason == f"hole 3 at log position 10: skipped; {remedy}"
 
 
 def test_a_new_database_is_the_only_remedy_after_the_venue_lost_its_data():
-    health = assess(holes=(OpenHole(3, 10, "unrecoverable", NOW, "data lost; use a new database"),))
+    health = assess(
+        holes=(
+            OpenHole(id=3, position=10, kind="unrecoverable", detected_at=NOW, detail="data lost; use a new database"),
+        )
+    )
     assert health.problems == ["source: HOLE: hole 3 at log position 10: data lost; use a new database"]
 
 

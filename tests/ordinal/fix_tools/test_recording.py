@@ -32,8 +32,19 @@ def test_lobster_rows_give_totals_that_include_executed_shares(tmp_path: Path) -
         b"\xef\xbb\xbf1.5,1,7,100,105000,-1,null\r\n\r\n2,4,7,30,105000,-1\r\n3,2,7,20,105000,-1\r\n4,2,7,50,105000,-1"
     )
     assert read(tmp_path, data) == [
-        Row(1, 1.5, NewEvent("7", "BRK.B", FixSide.SELL, "100", "10.5000")),
-        Row(3, 2, NewEvent("", "BRK.B", FixSide.BUY, "30", "10.5000", FixTimeInForce.IOC)),
+        Row(1, 1.5, NewEvent(order_id="7", symbol="BRK.B", side=FixSide.SELL, quantity="100", price="10.5000")),
+        Row(
+            3,
+            2,
+            NewEvent(
+                order_id="",
+                symbol="BRK.B",
+                side=FixSide.BUY,
+                quantity="30",
+                price="10.5000",
+                time_in_force=FixTimeInForce.IOC,
+            ),
+        ),
         Row(4, 3, ReplaceEvent("7", "80")),
         Row(5, 4, CancelEvent("7")),
     ]
@@ -41,7 +52,9 @@ def test_lobster_rows_give_totals_that_include_executed_shares(tmp_path: Path) -
 
 def test_csv_columns_may_be_quoted_and_in_any_order(tmp_path: Path) -> None:
     data = b'\xef\xbb\xbf"Price",side,quantity,order_id,action,time\r\n"1.5", BUY,0.25,"a,b",New,0\r\n'
-    assert read(tmp_path, data, symbol="X") == [Row(2, 0, NewEvent("a,b", "X", FixSide.BUY, "0.25", "1.5"))]
+    assert read(tmp_path, data, symbol="X") == [
+        Row(2, 0, NewEvent(order_id="a,b", symbol="X", side=FixSide.BUY, quantity="0.25", price="1.5"))
+    ]
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,18 @@ class SimulatedRound:
     def trade(self, buyer: str, seller: str, price: float, quantity: int) -> None:
         """Record a trade, as between two friends whose orders have found each other."""
         time = _START + timedelta(seconds=self.second)
-        self.trades.append(ClearedTrade("trade", "", time, "", Decimal(price), Decimal(quantity), buyer, seller))
+        self.trades.append(
+            ClearedTrade(
+                "trade",
+                trade_id="",
+                time=time,
+                symbol="",
+                price=Decimal(price),
+                quantity=Decimal(quantity),
+                buyer=buyer,
+                seller=seller,
+            )
+        )
         self._positions.update({buyer: quantity, seller: -quantity})
         self.price = price
 

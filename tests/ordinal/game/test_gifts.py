@@ -22,7 +22,16 @@ def find_givers(*trades: str, result: int = 50) -> dict[str, Decimal]:
     advantages, time, pnls = PriceAdvantages(), datetime.now(UTC), Counter()
     rows = [trade.split() for trade in trades]
     cleared = [
-        ClearedTrade("trade", "", time + timedelta(seconds=second), "JAR", Decimal(price), Decimal(size), buyer, seller)
+        ClearedTrade(
+            "trade",
+            trade_id="",
+            time=time + timedelta(seconds=second),
+            symbol="JAR",
+            price=Decimal(price),
+            quantity=Decimal(size),
+            buyer=buyer,
+            seller=seller,
+        )
         for second, (buyer, seller, size, price) in enumerate(rows)
     ]
     for trade in cleared:

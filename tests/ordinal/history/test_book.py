@@ -10,14 +10,11 @@ from rich.console import Console
 from exchange.hosting.book_socket import BookView, PriceLevel
 from exchange.records.codec import encode
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import (
-    NewOrder,
-    OrderAttributes,
     OrderOptions,
     OrderType,
     Side,
-    TimeInForce,
 )
 from exchange.records.trading.phases import TradingPhase
 from ordinal.errors import UnreachableError, UsageError
@@ -25,15 +22,13 @@ from ordinal.history.book import print_book, view_book
 from ordinal.history.venue_log import observer_config, read_log
 from tests.kit.configs import demo_venue
 from tests.kit.logs import REFDATA, write_log
-from tests.kit.records import UNITS, new_order
+from tests.kit.records import new_order, phase_set
 
 ORDERS = "orders/ACME/ACME-1"
 
 
 def order(seq_num: int, side: Side, quantity: int, price: int) -> bytes:
-    return encode(
-        new_order(1, seq_num, f"C{seq_num}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, price)
-    )
+    return encode(new_order(f"C{seq_num}", side, quantity=quantity, price=price, msg_seq_num=seq_num))
 
 
 ENTERED = [
@@ -122,10 +117,12 @@ async def test_table_shows_bids_and_asks_side_by_side(tmp_path: Path) -> None:
 
 
 async def test_hidden_quantity_and_stops_are_shown_apart_from_the_book(tmp_path: Path) -> None:
-    iceberg = OrderAttributes(None, "ALFA", Side.BUY, OrderType.LIMIT, 0, 100, 1040, OrderOptions(max_floor=10))
-    stop = OrderAttributes(None, "ALFA", Side.BUY, OrderType.STOP, 0, 5, None, OrderOptions(stop_price=1100))
-    orders = [encode(NewOrder(1, at, b"", f"C{at}", each, UNITS)) for at, each in enumerate((iceberg, stop), 1)]
-    phase = encode(PhaseSet("ALFA", TradingPhase.CLOSING_AUCTION, 0, "ops", "test"))
+    iceberg = new_order("C1", Side.BUY, quantity=100, price=1040, options=OrderOptions(max_floor=10))
+    stop = new_order(
+        "C2", Side.BUY, quantity=5, order_type=OrderType.STOP, options=OrderOptions(stop_price=1100), msg_seq_num=2
+    )
+    orders = [encode(iceberg), encode(stop)]
+    phase = encode(phase_set(TradingPhase.CLOSING_AUCTION, who="ops", why="test"))
     await write_log(tmp_path, [*REFDATA, ("sym-1", ORDERS, None, orders), ("sym-1", "operator", None, [phase])])
     assert [" ".join(line.split()) for line in render(view(tmp_path))] == [
         "ALFA at position 10, closing auction",

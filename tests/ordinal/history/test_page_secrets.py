@@ -26,7 +26,7 @@ from exchange.records.positions import End, Epoch
 from exchange.records.registry import SCHEMAS
 from exchange.records.trading.entities import Participant, Token
 from exchange.records.trading.news import NewsDelivered, NewsPublished
-from exchange.records.trading.order_entry import HeldRequest
+from exchange.records.trading.order_entry import HeldRequest, Side
 from exchange.records.trading.reference_data import JoiningOpened, TokenSet
 from exchange.records.trading.scripts import SendMessage
 from exchange.records.trading.trade_tape import ScriptedMessage
@@ -40,19 +40,53 @@ WITH_SECRETS: list[Payload] = [
     TokenSet(Token(name="ops", role="viewer"), SECRET),
     JoiningOpened(Participant(name="joining"), SECRET, 1),
     PasswordSet("ACME-1", SECRET, ""),
-    HeldRequest(new_order(1, 2, "C1", None, "ALFA", 1, 2, 0, 100, 990), f"554={SECRET}".encode()),
-    SendMessage("ACME", 1, b"", 1, "ACME-1", b"", SECRET.encode(), False, False, None, None),
-    ScriptedMessage(1, 0, 7, "ACME", "ACME-1", b"", SECRET.encode(), b"", False, False),
+    HeldRequest(new_order("C1", Side.BUY, quantity=100, price=990, msg_seq_num=2), f"554={SECRET}".encode()),
+    SendMessage(
+        "ACME",
+        order_position=1,
+        overrides=b"",
+        status=1,
+        session="ACME-1",
+        route=b"",
+        message=SECRET.encode(),
+        is_verbatim=False,
+        is_copied=False,
+        held=None,
+        order_key=None,
+    ),
+    ScriptedMessage(
+        cause=1,
+        ordinal=0,
+        transact_time=7,
+        participant="ACME",
+        session="ACME-1",
+        route=b"",
+        message=SECRET.encode(),
+        overrides=b"",
+        is_verbatim=False,
+        is_copied=False,
+    ),
 ]
 PRIVATE_NEWS: list[Payload] = [
-    NewsPublished("1", SECRET, SECRET, ("ACME",), "user-1", "ann", SECRET),
-    NewsDelivered(1, 1, "1", SECRET, SECRET, True),
+    NewsPublished(
+        id="1", headline=SECRET, text=SECRET, participants=("ACME",), public_partition="user-1", who="ann", key=SECRET
+    ),
+    NewsDelivered(symbol_position=1, time=1, id="1", headline=SECRET, text=SECRET, is_private=True),
 ]
 FUNCTION = RegisterFunction(name="fee", binary=SECRET.encode())
 FOR_ADMINISTRATORS: list[Payload] = [
     Submission(FUNCTION, SECRET, "bank"),
     SubmissionWithOptions(RemoveFunction("fee"), SECRET, "bank"),
-    Transaction(1, 1, "operations/venue", 0, SECRET, "bank", FUNCTION, Status.OK),
+    Transaction(
+        id=1,
+        time=1,
+        source="operations/venue",
+        source_position=0,
+        reference=SECRET,
+        submitter="bank",
+        operation=FUNCTION,
+        status=Status.OK,
+    ),
 ]
 ONLY_IN_BUILT_IN_PARTITIONS = [
     "checkpoint",
@@ -129,12 +163,24 @@ async def test_secrets_are_hidden_also_in_projections_and_unknown_records(tmp_pa
         *map(encode, (*WITH_SECRETS, *PRIVATE_NEWS, *FOR_ADMINISTRATORS)),
         msgspec.msgpack.encode((9_999, SECRET)),
     ]
-    projected = [encode(Projected("sym-1", "refdata", 0, 1, payload)) for payload in payloads]
+    projected = [
+        encode(Projected("sym-1", stream="refdata", stream_position=0, sequencing_time=1, record=payload))
+        for payload in payloads
+    ]
     await write_log(tmp_path, [("sym-1", "refdata", None, payloads + projected)])
     reader = PageReader(partial(open_local_history, tmp_path))
 
     def find_leaks(**rights: bool) -> list[bool]:
-        query = PageQuery(SettledEnd("sym-1", Epoch(1), End(27)), "refdata", 0, 27, 99, None, as_text, **rights)
+        query = PageQuery(
+            settled=SettledEnd("sym-1", Epoch(1), End(27)),
+            stream="refdata",
+            first=0,
+            end=27,
+            limit=99,
+            last_time=None,
+            as_text=as_text,
+            **rights,
+        )
         texts = map(str, json.loads(bytes(reader.answer(query).records)))
         return [SECRET in text or SECRET.encode().hex() in text for text in texts]
 

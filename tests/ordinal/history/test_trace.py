@@ -9,15 +9,10 @@ from rich.console import Console
 from exchange.hosting.engine import open_local_history
 from exchange.records.codec import encode
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf
+from exchange.records.trading.operator_commands import CancelOnBehalf
 from exchange.records.trading.order_entry import (
-    CancelOrder,
     OrderType,
-    PossDupRequest,
-    ReplaceOrder,
     Side,
-    StatusRequest,
-    TimeInForce,
     decode_order_stream,
 )
 from exchange.records.trading.reference_data import LimitSet
@@ -32,7 +27,19 @@ from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import DEMO, demo_venue
 from tests.kit.logs import Writes, write_derived_log, write_log
 from tests.kit.program import ordinal
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set, refuse, rules_set
+from tests.kit.records import (
+    UNITS,
+    bust_trade,
+    cancel_order,
+    instrument_set,
+    new_order,
+    participant_set,
+    poss_dup_request,
+    refuse,
+    replace_order,
+    rules_set,
+    status_request,
+)
 
 pytestmark = pytest.mark.long
 
@@ -41,28 +48,13 @@ BUY, SELL = Side.BUY, Side.SELL
 
 
 def order(seq_num: int, cl_ord_id: str, side: Side, quantity: int, symbol: str = "ALFA") -> bytes:
-    return encode(
-        new_order(1, seq_num, cl_ord_id, None, symbol, side, OrderType.LIMIT, TimeInForce.DAY, quantity, 1050)
-    )
+    return encode(new_order(cl_ord_id, side, quantity=quantity, price=1050, symbol=symbol, msg_seq_num=seq_num))
 
 
 def replace(seq_num: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
     return encode(
-        ReplaceOrder(
-            1,
-            seq_num,
-            b"",
-            cl_ord_id,
-            orig_cl_ord_id,
-            None,
-            "ALFA",
-            None,
-            SELL,
-            OrderType.LIMIT,
-            None,
-            quantity,
-            1050,
-            UNITS,
+        replace_order(
+            cl_ord_id, orig_cl_ord_id=orig_cl_ord_id, side=SELL, quantity=quantity, price=1050, msg_seq_num=seq_num
         )
     )
 
@@ -71,12 +63,22 @@ ORDERS: Writes = [
     ("sym-1", ACME, None, [order(1, "A1", SELL, 100), order(2, "A2", SELL, 100)]),  # 6, 7
     ("sym-1", BOLT, None, [order(1, "A1", BUY, 40)]),  # 9, after the binding of its stream
     ("sym-1", ACME, None, [replace(3, "A3", "A1", 90)]),  # 10
-    ("sym-1", ACME, None, [encode(CancelOrder(1, 4, b"", "A4", "A1", None, "ALFA", SELL))]),  # 11: by an old ClOrdID
-    ("sym-1", ACME, None, [encode(StatusRequest(1, 5, b"", "S1", "A3", None, "ALFA", SELL))]),  # 12
-    ("sym-1", ACME, None, [encode(StatusRequest(1, 6, b"", "S2", "A3", None, "ALFA", BUY))]),  # 13: the wrong side
-    ("sym-1", BOLT, None, [encode(CancelOrder(1, 2, b"", "B2", "A1", None, "ALFA", BUY))]),  # 14: BOLT's own A1
+    (
+        "sym-1",
+        ACME,
+        None,
+        [encode(cancel_order("A4", orig_cl_ord_id="A1", side=SELL, msg_seq_num=4))],
+    ),  # 11: by an old ClOrdID
+    ("sym-1", ACME, None, [encode(status_request("A3", request_id="S1", side=SELL, msg_seq_num=5))]),  # 12
+    ("sym-1", ACME, None, [encode(status_request("A3", request_id="S2", msg_seq_num=6))]),  # 13: the wrong side
+    ("sym-1", BOLT, None, [encode(cancel_order("B2", orig_cl_ord_id="A1", msg_seq_num=2))]),  # 14: BOLT's own A1
     ("sym-1", "operator", None, [encode(CancelOnBehalf(6, "ops", "asked"))]),  # 16
-    ("sym-1", ACME, None, [encode(CancelOrder(1, 7, b"", "A7", "NONE", 6, "ALFA", SELL))]),  # 17: too late
+    (
+        "sym-1",
+        ACME,
+        None,
+        [encode(cancel_order("A7", orig_cl_ord_id="NONE", order_position=6, side=SELL, msg_seq_num=7))],
+    ),  # 17: too late
 ]
 
 
@@ -100,7 +102,7 @@ def outline(traced: list[TraceEntry]) -> list[str]:
 
 async def test_trace_has_the_terms_of_a_refused_replace_and_the_cancel_that_names_it(tmp_path: Path) -> None:
     refused = encode(refuse(decode_order_stream(replace(2, "A2", "A1", 10))))
-    cancel = encode(CancelOrder(1, 3, b"", "A3", "A2", None, "ALFA", SELL))
+    cancel = encode(cancel_order("A3", orig_cl_ord_id="A2", side=SELL, msg_seq_num=3))
     requests = [order(1, "A1", SELL, 100), refused, cancel]
     await write_derived_log(
         tmp_path, [("sym-1", "refdata", None, [encode(rules_set())]), ("sym-1", ACME, None, requests)]
@@ -159,7 +161,7 @@ async def test_taker_trace_has_only_its_own_side_and_requests(tmp_path: Path) ->
 
 async def test_trade_id_is_shown_and_leads_to_both_orders(tmp_path: Path) -> None:
     sweep = ("sym-1", BOLT, None, [order(1, "B1", BUY, 150)])  # 9: it trades with 6, and then with 7
-    bust = ("sym-1", "operator", None, [encode(AmendTrade(9, 2, None, "0", "ops", "asked"))])
+    bust = ("sym-1", "operator", None, [encode(bust_trade(9, trade_number=2, who="ops", why="asked"))])
     await write_derived_log(tmp_path, [ORDERS[0], sweep, bust])
     traced = trace(tmp_path, "sym-1-7")
     expected = dict.fromkeys(("trade", "fill", "trade_amended", "fill_amended"), "sym-1-9-T2")
@@ -178,7 +180,9 @@ async def test_trade_id_is_shown_and_leads_to_both_orders(tmp_path: Path) -> Non
 
 
 def resent(request: bytes, poss_resend: bool = False) -> bytes:
-    return encode(PossDupRequest(1, 2, 0, poss_resend, decode_order_stream(request)))
+    return encode(
+        poss_dup_request(decode_order_stream(request), orig_sending_time=1, sending_time=2, poss_resend=poss_resend)
+    )
 
 
 async def test_resent_order_is_traced(tmp_path: Path) -> None:
@@ -233,10 +237,9 @@ async def test_same_position_in_another_partition_is_a_different_order(tmp_path:
 async def test_reused_cl_ord_id_belongs_to_the_new_order(tmp_path: Path) -> None:
     forget = encode(LimitSet("remembered_orders", 1))
     ended = [
-        encode(new_order(1, n, f"A{n}", None, "ALFA", BUY, OrderType.MARKET, TimeInForce.DAY, 5, None))
-        for n in range(1, 5)
+        encode(new_order(f"A{n}", BUY, quantity=5, order_type=OrderType.MARKET, msg_seq_num=n)) for n in range(1, 5)
     ]
-    reused = [order(5, "A1", SELL, 9), encode(CancelOrder(1, 6, b"", "A6", "A1", None, "ALFA", SELL))]
+    reused = [order(5, "A1", SELL, 9), encode(cancel_order("A6", orig_cl_ord_id="A1", side=SELL, msg_seq_num=6))]
     await write_derived_log(tmp_path, [("sym-1", "refdata", None, [forget]), ("sym-1", ACME, None, [*ended, *reused])])
     assert outline(trace(tmp_path, "sym-1-7")) == [
         f"sym-1 {ACME} new_order - ACME-1 1 1",
@@ -334,7 +337,7 @@ async def test_orders_are_found_by_any_of_their_identifiers(tmp_path: Path) -> N
     later = [
         order(8, "R1", SELL, 1, "NONE"),  # 18: rejected
         order(9, "sym-1-0", SELL, 1),
-        encode(CancelOrder(1, 10, b"", "C2", "A2", None, "ALFA", SELL)),
+        encode(cancel_order("C2", orig_cl_ord_id="A2", side=SELL, msg_seq_num=10)),
     ]
     await write_derived_log(tmp_path, [*ORDERS, ("sym-1", ACME, None, later)])
 

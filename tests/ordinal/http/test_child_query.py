@@ -48,7 +48,19 @@ def is_running(pid: int) -> bool:
 @pytest.fixture
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PYTHONPATH", str(ROOT), prepend=os.pathsep)
-    config = ProcessConfig("monitor", "venue", str(tmp_path), str(tmp_path), (), (), {}, (), 1, "keep", LimitTable({}))
+    config = ProcessConfig(
+        "monitor",
+        venue="venue",
+        data_dir=str(tmp_path),
+        run_dir=str(tmp_path),
+        roles=(),
+        partitions=(),
+        sequencers={},
+        access=(),
+        settle_level=1,
+        history="keep",
+        limits=LimitTable({}),
+    )
     config.path.write_bytes(msgspec.json.encode(config))
     return config.path
 

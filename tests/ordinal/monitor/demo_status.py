@@ -26,7 +26,17 @@ from exchange.telemetry.status import (
 from ordinal.config.process_plan import plan_processes
 from tests.kit.configs import demo_venue
 
-ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", False, None, None, 0)
+ACME_SESSION = SessionStatus(
+    "ACME-1",
+    gateway="gateway-1",
+    participant="ACME",
+    purpose="order_entry",
+    home_partition="sym-1",
+    connected=False,
+    next_in=None,
+    next_out=None,
+    in_flight=0,
+)
 
 
 def monitor_config() -> ProcessConfig:

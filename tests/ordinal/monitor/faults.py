@@ -13,6 +13,7 @@ from exchange.telemetry import status as documents
 from exchange.telemetry.status import HostStatus, LinkStatus, NodeStatus, PartitionStatus
 from ordinal.config.venue import Venue
 from ordinal.monitor.monitor import Monitor
+from tests.kit.records import trading_status
 from tests.ordinal.monitor.demo_status import decoder_status, process_status, sequencer_status
 
 _TIME = 10**18
@@ -41,7 +42,21 @@ def _describe_service(venue: Venue, process: str, service: str, end: int) -> Any
             return documents.DecoderHostStatus([decoder_status(role, end) for role in roles], ready=True)
         case "ledger":
             indexes = documents.LedgerIndexes(1, 1, 1)
-            return documents.LedgerStatus("", indexes, end, 0, 0, 0, 0, 0, {}, {}, {}, 0, ready=True)
+            return documents.LedgerStatus(
+                reason="",
+                indexes=indexes,
+                position=end,
+                in_flight=0,
+                in_flight_age_ns=0,
+                waiting_requests=0,
+                accounts=0,
+                holds=0,
+                transactions={},
+                alerts={},
+                failed_submissions={},
+                log_reads=0,
+                ready=True,
+            )
     return process_status("gateway-1" if service == "gateway" else "monitor", end)
 
 
@@ -198,8 +213,8 @@ def failed(causes: str, *steps: Inject) -> Fault:
 STOP_APPENDING = stop_log("sequenced", "committed:1", "committed:2")
 STOP_SETTLING = stop_log("committed:2")
 _FULL = {"free_bytes": 0, "free_bytes_low": True}
-_SUSPENDED = documents.TradingStatus(0, 0, {}, {}, {}, {}, ["ACME"])
-_BLOCKED = documents.TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": 2})
+_SUSPENDED = trading_status(suspended=["ACME"])
+_BLOCKED = trading_status(blocked_by_band={"ALFA": 2})
 _COMMITTER_BEHIND = change(lambda it: it["sequencer"].committers["committer-2"], position=FROZEN_END)
 FILL_FIRST_DISK = (change_log(failed="No space left on device", **_FULL), STOP_APPENDING, _COMMITTER_BEHIND)
 FAIL_RETENTION = change(lambda it: it["sequencer"].retention, failure="denied")
@@ -288,7 +303,12 @@ ON_ONE_HOST = (
     ),
     degraded(
         "matcher-a checkpoints CHECKPOINTS_FAILING",
-        change_replicas("matcher-a", checkpoint=documents.CheckpointStatus(10, {}, 0, 3, "out of memory")),
+        change_replicas(
+            "matcher-a",
+            checkpoint=documents.CheckpointStatus(
+                end=10, digests={}, longest_pause_ns=0, child_failures=3, failure="out of memory"
+            ),
+        ),
     ),
     failed(
         "sym-1 REPLICAS_DIFFER",
@@ -333,7 +353,12 @@ IN_A_CLUSTER = (
     ),
     degraded(
         "node n3 STORE_FAULT",
-        change("indexer-n3", store=documents.StoreStatus("n3", 10**10, False, False, True)),
+        change(
+            "indexer-n3",
+            store=documents.StoreStatus(
+                server="n3", free_bytes=10**10, free_bytes_low=False, is_limited=False, is_stopped=True
+            ),
+        ),
         delay_follower,
     ),
     failed("jetstream NO_LEADER", lose_leaders),

@@ -14,7 +14,6 @@ import pytest
 from exchange.hosting.process_config import ProcessConfig
 from exchange.records.trading.phases import TradingPhase
 from exchange.telemetry.problems import Code
-from exchange.telemetry.status import TradingStatus
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
@@ -22,6 +21,7 @@ from ordinal.monitor import monitor as monitor_module
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.remedies import REMEDIES
 from tests.kit.configs import MONITORING, SEPARATE_CLUSTER, write_demo
+from tests.kit.records import trading_status
 from tests.ordinal.monitor import faults
 from tests.ordinal.monitor.faults import IN_A_CLUSTER, ON_ONE_HOST, Fault, Inject, Round
 from tests.ordinal.monitor.prometheus_server import RULES, require_prometheus
@@ -109,7 +109,7 @@ async def test_band_that_rejects_one_participant_has_a_series_but_leaves_health_
     one_host: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, participants: int, status: str
 ) -> None:
     watch = Watch(one_host, tmp_path / "data", monkeypatch)
-    trading = TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": participants})
+    trading = trading_status(blocked_by_band={"ALFA": participants})
     scrape = await watch.scrape_after(faults.change_first_replica("matcher-a", trading=trading))
     assert scrape['ordinal_band_blocked_participants{symbol="ALFA"}'] == f"{participants}.0"
     health = watch.monitor.health
@@ -226,7 +226,7 @@ async def test_each_fault_raises_one_alert_that_names_it(
 async def test_a_start_planned_restarts_and_a_closed_market_raise_no_alert(
     one_host: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    closed = TradingStatus(0, 0, {"ALFA": TradingPhase.CLOSED.name}, {}, {}, {})
+    closed = trading_status(phases={"ALFA": TradingPhase.CLOSED.name})
     close = faults.change_first_replica("matcher-a", trading=closed)
     down = {"up": "0"}
     scrapes = []

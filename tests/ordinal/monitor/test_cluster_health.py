@@ -57,7 +57,21 @@ def healthy_status(name: str, end: int) -> ProcessStatus:
     if "decoders" in process.services:
         return DecoderHostStatus([decoder_status(role, end) for role in process.roles], ready=True)
     if "ledger" in process.services:
-        return LedgerStatus("", LedgerIndexes(1, 1, 1), end, 0, 0, 0, 0, 0, {}, {}, {}, 0, ready=True)
+        return LedgerStatus(
+            reason="",
+            indexes=LedgerIndexes(1, 1, 1),
+            position=end,
+            in_flight=0,
+            in_flight_age_ns=0,
+            waiting_requests=0,
+            accounts=0,
+            holds=0,
+            transactions={},
+            alerts={},
+            failed_submissions={},
+            log_reads=0,
+            ready=True,
+        )
     return (
         process_status("gateway-1", end)
         if "gateway" in process.services
@@ -79,7 +93,10 @@ class Watch:
             self._second += 1
             statuses = {name: healthy_status(name, 10 * self._second) for name in VENUE.processes}
             for name, node in self._config.nodes.items():
-                children = [ChildStatus(child, 1, ProcessState.RUNNING, 0, None) for child in node.processes]
+                children = [
+                    ChildStatus(child, pid=1, state=ProcessState.RUNNING, deaths=0, last_death=None)
+                    for child in node.processes
+                ]
                 statuses[f"node {name}"] = NodeStatus(children, ready=True)
             self._polled = {
                 name: PollResult(replace(status, name=name, now=self._second * 10**9), "", self._second)
@@ -177,7 +194,12 @@ def report(indexer: str, **fields: object) -> Fault:
 
 
 def test_store_that_nears_its_limit_degrades_health_on_every_node() -> None:
-    watch = Watch().advance(report("indexer-n2", store=StoreStatus("n2", 4096, True, True, False)))
+    watch = Watch().advance(
+        report(
+            "indexer-n2",
+            store=StoreStatus(server="n2", free_bytes=4096, free_bytes_low=True, is_limited=True, is_stopped=False),
+        )
+    )
     assert (watch.health.status, watch.pipeline.problems) == (
         "degraded",
         {"server n2": "its max_file_store is nearly full: 4096 bytes free"},

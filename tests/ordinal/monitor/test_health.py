@@ -106,8 +106,22 @@ def test_losing_one_of_a_pair_is_degraded() -> None:
     health = evaluate_with(stop_processes("matcher-a"))
     assert health.status == "degraded"
     assert unhealthy(health) == [
-        Check("matcher:sym-1:a", False, False, False, 10.0, "matcher-a is not running"),
-        Check("matcher:sym-2:a", False, False, False, 10.0, "matcher-a is not running"),
+        Check(
+            "matcher:sym-1:a",
+            connected=False,
+            caught_up=False,
+            current=False,
+            age_s=10.0,
+            reason="matcher-a is not running",
+        ),
+        Check(
+            "matcher:sym-2:a",
+            connected=False,
+            caught_up=False,
+            current=False,
+            age_s=10.0,
+            reason="matcher-a is not running",
+        ),
     ]
 
 
@@ -122,13 +136,19 @@ def test_losing_one_of_each_pair_is_degraded() -> None:
 def test_losing_the_sequencer_is_failed() -> None:
     health = evaluate_with(stop_processes("sequencer"))
     assert health.status == "failed"
-    assert health.checks[0] == Check("sym-1", False, False, False, 10.0, "sequencer is not running")
+    assert health.checks[0] == Check(
+        "sym-1", connected=False, caught_up=False, current=False, age_s=10.0, reason="sequencer is not running"
+    )
 
 
 def test_losing_all_gateways_is_failed() -> None:
     health = evaluate_with(stop_processes("gateway-1"))
     assert health.status == "failed"
-    assert unhealthy(health) == [Check("gateway-1", False, False, False, 10.0, "gateway-1 is not running")]
+    assert unhealthy(health) == [
+        Check(
+            "gateway-1", connected=False, caught_up=False, current=False, age_s=10.0, reason="gateway-1 is not running"
+        )
+    ]
 
 
 def test_market_data_gateway_does_not_keep_the_venue_trading() -> None:
@@ -146,7 +166,14 @@ def test_a_frozen_decoder_that_still_answers_is_stale() -> None:
     health = evaluate_with(freeze)
     assert health.status == "degraded"
     assert unhealthy(health) == [
-        Check(name, True, False, False, 10.0, "position 30 has not moved for 10.0 s; position 30 of 130")
+        Check(
+            name,
+            connected=True,
+            caught_up=False,
+            current=False,
+            age_s=10.0,
+            reason="position 30 has not moved for 10.0 s; position 30 of 130",
+        )
         for name in ("matcher:sym-1:a", "matcher:sym-2:a")
     ]
 
@@ -168,7 +195,9 @@ def test_a_decoder_that_lags_is_not_caught_up_and_its_pair_still_trades() -> Non
 
     health = evaluate_with(lag)
     assert health.status == "degraded"
-    assert unhealthy(health)[0] == Check("partitioner:sym-1:a", True, False, True, 0.0, "position 105 of 130")
+    assert unhealthy(health)[0] == Check(
+        "partitioner:sym-1:a", connected=True, caught_up=False, current=True, age_s=0.0, reason="position 105 of 130"
+    )
 
 
 def test_a_delay_below_the_limit_is_caught_up() -> None:
@@ -186,7 +215,14 @@ def test_partition_without_ticks_fails_but_its_readers_do_not() -> None:
     health = evaluate_with(stop_time)
     assert health.status == "failed"
     assert [check for check in unhealthy(health) if not check.name.startswith("clock")] == [
-        Check(name, True, True, False, 10.0, "nothing was sequenced for 10.0 s: no clock ticks reach it")
+        Check(
+            name,
+            connected=True,
+            caught_up=True,
+            current=False,
+            age_s=10.0,
+            reason="nothing was sequenced for 10.0 s: no clock ticks reach it",
+        )
         for name in ("sym-1", "sym-2", "user-1", "user-2")
     ]
 
@@ -199,7 +235,14 @@ def test_log_failure_is_reported_with_its_reason() -> None:
 
     health = evaluate_with(fill_disk, seconds=0.5)
     assert health.status == "failed"
-    assert health.checks[0] == Check("sym-1", True, True, False, 0.0, "the log failed: No space left on device (log)")
+    assert health.checks[0] == Check(
+        "sym-1",
+        connected=True,
+        caught_up=True,
+        current=False,
+        age_s=0.0,
+        reason="the log failed: No space left on device (log)",
+    )
 
 
 def test_a_nearly_full_disk_is_degraded() -> None:
@@ -210,7 +253,14 @@ def test_a_nearly_full_disk_is_degraded() -> None:
 
     health = evaluate_with(fill_disk)
     assert health.status == "degraded"
-    assert health.checks[0] == Check("sym-1", True, True, True, 0.0, "the disk is nearly full: 1024 bytes free")
+    assert health.checks[0] == Check(
+        "sym-1",
+        connected=True,
+        caught_up=True,
+        current=True,
+        age_s=0.0,
+        reason="the disk is nearly full: 1024 bytes free",
+    )
 
 
 def with_committer(settle_level: int, stalled_from: float, damaged: str = "") -> Health:
@@ -241,7 +291,14 @@ def test_a_committer_that_falls_behind_is_degraded_while_others_settle() -> None
     health = with_committer(1, 4.0)
     assert health.status == "degraded"
     assert unhealthy(health) == [
-        Check("committer-2", True, False, False, 5.5, "position 40 has not moved for 5.5 s; position 40 of 95")
+        Check(
+            "committer-2",
+            connected=True,
+            caught_up=False,
+            current=False,
+            age_s=5.5,
+            reason="position 40 has not moved for 5.5 s; position 40 of 95",
+        )
     ]
 
 
@@ -260,7 +317,7 @@ def test_a_stopped_scrub_is_degraded() -> None:
     reason = "the log is no longer checked for damage: ValueError: bad index; restart sequencer"
     assert (health.status, unhealthy(health)) == (
         "degraded",
-        [Check("sequencer scrub", True, True, False, 0.0, reason)],
+        [Check("sequencer scrub", connected=True, caught_up=True, current=False, age_s=0.0, reason=reason)],
     )
 
 
@@ -270,13 +327,17 @@ def test_an_index_that_cannot_be_stored_is_degraded() -> None:
     health = HealthEvaluator(monitor_config()).assess(results, 1.0).summarize()
     reason = "the log's index cannot be updated, so starts get slower: catalog: Is a directory"
     assert health.status == "degraded"
-    assert unhealthy(health) == [Check("sequencer index", True, True, False, 0.0, reason)]
+    assert unhealthy(health) == [
+        Check("sequencer index", connected=True, caught_up=True, current=False, age_s=0.0, reason=reason)
+    ]
 
 
 def test_failing_retention_and_checkpoints_are_degraded() -> None:
     results = round_at(1.0)
     results["sequencer"].status.retention.failure = "segment-00000002.log: Permission denied"
-    decoders_of(results, "matcher-a")[1].checkpoint = CheckpointStatus(10, {}, 0, 3, "out of memory")
+    decoders_of(results, "matcher-a")[1].checkpoint = CheckpointStatus(
+        end=10, digests={}, longest_pause_ns=0, child_failures=3, failure="out of memory"
+    )
     health = HealthEvaluator(monitor_config()).assess(results, 1.0).summarize()
     assert health.status == "degraded"
     assert [(check.name, check.reason) for check in unhealthy(health)] == [
@@ -290,7 +351,12 @@ def test_stalled_committer_required_for_settling_is_failed() -> None:
     health = with_committer(2, 4.0)
     assert health.status == "failed"
     assert unhealthy(health)[0] == Check(
-        "sym-1", True, False, False, 0.0, "nothing was settled for 5.5 s; committed:2 40 of 95"
+        "sym-1",
+        connected=True,
+        caught_up=False,
+        current=False,
+        age_s=0.0,
+        reason="nothing was settled for 5.5 s; committed:2 40 of 95",
     )
 
 
@@ -302,7 +368,16 @@ def test_stalled_partition_is_failed() -> None:
 
     health = evaluate_with(stall)
     assert health.status == "failed"
-    assert unhealthy(health) == [Check("gateway-1", True, True, False, 0.0, "sym-2 is stalled: orders are rejected")]
+    assert unhealthy(health) == [
+        Check(
+            "gateway-1",
+            connected=True,
+            caught_up=True,
+            current=False,
+            age_s=0.0,
+            reason="sym-2 is stalled: orders are rejected",
+        )
+    ]
 
 
 def test_drop_copy_that_cannot_be_measured_is_degraded() -> None:
@@ -350,7 +425,9 @@ def test_replicas_that_differ_are_failed() -> None:
 
     health = evaluate_with(differ)
     assert health.status == "failed"
-    assert unhealthy(health) == [Check("sym-1", True, True, True, 0.0, "replicas differ at tape 7")]
+    assert unhealthy(health) == [
+        Check("sym-1", connected=True, caught_up=True, current=True, age_s=0.0, reason="replicas differ at tape 7")
+    ]
 
 
 def test_state_mismatch_is_failed_even_while_one_replica_is_down() -> None:
@@ -365,7 +442,10 @@ def test_state_mismatch_is_failed_even_while_one_replica_is_down() -> None:
     health = evaluate_with(differ, seconds=1.0)
     reason = "replica states differ at position 30, and were equal at 20"
     assert health.status == "failed"
-    assert unhealthy(health) == [Check(f"matcher:sym-2:{tag}", True, True, True, 0.0, reason) for tag in ("a", "b")]
+    assert unhealthy(health) == [
+        Check(f"matcher:sym-2:{tag}", connected=True, caught_up=True, current=True, age_s=0.0, reason=reason)
+        for tag in ("a", "b")
+    ]
     found = {"decoder": "matcher", "partition": "sym-2", "position": 30, "equal_at": 20}
     assert to_builtins(health)["state_differences"] == (found,)
     assert (evaluate_with(differ).status, to_builtins(evaluate_with(differ))["state_differences"]) == (
@@ -408,9 +488,14 @@ def test_audit_mismatch_is_failed_and_a_stopped_auditor_is_degraded() -> None:
     mismatch = "sym-1 position 16: tape[1] differs from sym-1"
     health = with_auditor(lambda auditor: structs.replace(auditor, difference=mismatch, position=16))
     reason = f"{mismatch}; position 16 has not moved for 9.5 s; position 16 of 130"
-    assert (health.status, unhealthy(health)) == ("failed", [Check("auditor:sym-1", True, False, False, 9.5, reason)])
+    assert (health.status, unhealthy(health)) == (
+        "failed",
+        [Check("auditor:sym-1", connected=True, caught_up=False, current=False, age_s=9.5, reason=reason)],
+    )
     health = with_auditor(lambda auditor: None)
-    gone = Check("auditor:sym-1", False, False, False, 10.0, "auditor-1 is not running")
+    gone = Check(
+        "auditor:sym-1", connected=False, caught_up=False, current=False, age_s=10.0, reason="auditor-1 is not running"
+    )
     assert (health.status, unhealthy(health)) == ("degraded", [gone])
 
 
@@ -423,7 +508,14 @@ def test_a_process_cut_off_from_the_sequencer_is_not_connected() -> None:
     health = evaluate_with(cut_off)
     assert health.status == "failed"
     assert unhealthy(health) == [
-        Check("gateway-1", False, False, False, 10.0, "not connected to sequencer: connection lost")
+        Check(
+            "gateway-1",
+            connected=False,
+            caught_up=False,
+            current=False,
+            age_s=10.0,
+            reason="not connected to sequencer: connection lost",
+        )
     ]
 
 

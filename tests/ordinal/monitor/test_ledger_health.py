@@ -22,7 +22,21 @@ from ordinal.monitor.metrics import VenueCollector
 from tests.kit.configs import LEDGER, demo_venue
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, sequencer_status
 
-STATUS = LedgerStatus("", LedgerIndexes(9, 8, 7), 0, 1, 0, 2, 3, 4, {"ok": 5}, {"overdraft": 6}, {}, 0, ready=True)
+STATUS = LedgerStatus(
+    reason="",
+    indexes=LedgerIndexes(9, 8, 7),
+    position=0,
+    in_flight=1,
+    in_flight_age_ns=0,
+    waiting_requests=2,
+    accounts=3,
+    holds=4,
+    transactions={"ok": 5},
+    alerts={"overdraft": 6},
+    failed_submissions={},
+    log_reads=0,
+    ready=True,
+)
 
 
 def evaluate(config: Path, changes: dict, down: tuple[str, ...]) -> Health:

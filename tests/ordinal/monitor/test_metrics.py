@@ -13,12 +13,12 @@ from exchange.telemetry.status import (
     DecoderStatus,
     KillSwitchStatus,
     RejectedLogon,
-    TradingStatus,
     UnreadReports,
 )
 from gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
+from tests.kit.records import trading_status
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
 
 
@@ -70,9 +70,11 @@ def market_round(*, has_faults: bool) -> dict[str, PollResult]:
     phases = {"ALFA": "HALTED" if has_faults else "CONTINUOUS", "BETA": "CONTINUOUS"}
     for name in ("matcher-a", "matcher-b"):
         status = results[name].status
-        status.decoders[0].trading = TradingStatus(1, 0, phases, {}, {}, {})
-        status.decoders[1].trading = TradingStatus(1, 0, {}, {}, {}, {})
-        status.kill_switches = [KillSwitchStatus("session", "ACME-1", "sym-1", "ana", "")] * has_faults
+        status.decoders[0].trading = trading_status(tape_end=1, phases=phases)
+        status.decoders[1].trading = trading_status(tape_end=1)
+        status.kill_switches = [
+            KillSwitchStatus("session", name="ACME-1", partition="sym-1", who="ana", why="")
+        ] * has_faults
     return results
 
 
@@ -130,7 +132,9 @@ def large_round(size: int, orders: dict[str, int], halted: range = range(0)) -> 
     """Return a round with `size` instruments and sessions. Only the last session is logged on."""
     results = round_at(1.0)
     phases = {f"S{n}": "HALTED" if n in halted else "CONTINUOUS" for n in range(size)}
-    results["matcher-a"].status.decoders[0].trading = TradingStatus(sum(orders.values()), 0, phases, orders, {}, {})
+    results["matcher-a"].status.decoders[0].trading = trading_status(
+        tape_end=sum(orders.values()), phases=phases, orders=orders
+    )
     sessions = [replace(ACME_SESSION, name=f"M{n}", connected=n == size - 1) for n in range(size)]
     results["gateway-1"].status.sessions = sessions
     return results

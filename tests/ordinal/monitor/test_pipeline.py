@@ -103,7 +103,7 @@ def test_rates_need_two_polls_and_survive_a_sequence_number_reset() -> None:
     assert components(advance(100), "symbol")["sym-1"].rate is None
     pipeline = advance(125)
     assert components(pipeline, "matcher:symbol")["matcher:sym-1:a"] == Component(
-        "matcher:sym-1:a", "matcher-a", "sym-1", "a", "ok", "", 10.0, 0
+        "matcher:sym-1:a", process="matcher-a", partition="sym-1", tag="a", state="ok", reason="", rate=10.0, lag=0
     )
     gateway = components(pipeline, "gateway")["gateway-1"]
     assert (gateway.rate, gateway.lag) == (25.0, 3)
@@ -113,7 +113,13 @@ def test_rates_need_two_polls_and_survive_a_sequence_number_reset() -> None:
 
 def test_a_restart_between_two_polls_is_an_event() -> None:
     def node(deaths: int) -> PollResult:
-        child = ChildStatus("matcher-a", 7, ProcessState.RUNNING, deaths, "signal SIGKILL" if deaths else None)
+        child = ChildStatus(
+            "matcher-a",
+            pid=7,
+            state=ProcessState.RUNNING,
+            deaths=deaths,
+            last_death="signal SIGKILL" if deaths else None,
+        )
         return PollResult(NodeStatus([child], ready=True), "", 0.0)
 
     rounds = Rounds(monitor_config())
@@ -144,7 +150,7 @@ def test_without_a_supervisor_a_new_start_time_is_a_restart() -> None:
 
 def test_partitions_that_reject_every_order_are_listed_with_the_reason() -> None:
     def kill(scope: str) -> dict[str, dict[str, object]]:
-        switches = [KillSwitchStatus(scope, "", "sym-1", "user:ada", "drill")]
+        switches = [KillSwitchStatus(scope, name="", partition="sym-1", who="user:ada", why="drill")]
         return {name: {"kill_switches": switches} for name in ("matcher-a", "matcher-b")}
 
     def step_clock(days: int) -> dict[str, dict[str, object]]:
@@ -160,6 +166,9 @@ def test_partitions_that_reject_every_order_are_listed_with_the_reason() -> None
     assert rounds.advance(stall | {"gateway-2": {"user_partitions": {}}}).stopped == {"sym-1": "stalled"}
     in_safe_mode = Health(
         "degraded",
-        (*rounds.evaluator.assess(round_at(5), 5).summarize().checks, Check("safe mode", True, True, False, 0, "on")),
+        (
+            *rounds.evaluator.assess(round_at(5), 5).summarize().checks,
+            Check("safe mode", connected=True, caught_up=True, current=False, age_s=0, reason="on"),
+        ),
     )
     assert rounds.observer.observe(round_at(5), in_safe_mode, datetime.now(UTC)).stopped["sym-1"] == "safe_mode"

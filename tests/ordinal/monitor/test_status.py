@@ -48,7 +48,10 @@ def show(status: VenueStatus, shows_all: bool = False) -> list[str]:
 
 
 def list_processes(count: int) -> list[ChildStatus]:
-    return [ChildStatus(f"p{number}", 100 + number, ProcessState.RUNNING, 0, None) for number in range(count)]
+    return [
+        ChildStatus(f"p{number}", pid=100 + number, state=ProcessState.RUNNING, deaths=0, last_death=None)
+        for number in range(count)
+    ]
 
 
 def test_status_has_the_causes_with_their_remedies_the_processes_and_the_backup() -> None:
@@ -56,7 +59,18 @@ def test_status_has_the_causes_with_their_remedies_the_processes_and_the_backup(
     causes = (Cause("sequencer", "DISK_FULL", 1, "the log failed"), Cause("p1", "PROCESS_DOWN", 4, "p1 is failed"))
     status = build_status(
         health=Health("failed", (consequence,), causes=causes),
-        processes=[*list_processes(1), ChildStatus("p1", None, ProcessState.FAILED, 5, "exit code 1", (), "no port")],
+        processes=[
+            *list_processes(1),
+            ChildStatus(
+                "p1",
+                pid=None,
+                state=ProcessState.FAILED,
+                deaths=5,
+                last_death="exit code 1",
+                roles=(),
+                last_error="no port",
+            ),
+        ],
         releases={"p0": "2.0"},
         last_backup=NOW - 7 * 3_600 * SECOND,
     )
@@ -92,12 +106,23 @@ def test_a_large_cluster_is_counted_and_its_exceptions_are_named() -> None:
         releases={"p0": "2.0", "p1": "1.5"},
         halted=[HaltedInstrument(f"SYMBOL-{number}", "sym-1") for number in range(100)],
         phases=[PhaseRow("sym-1", f"S{number}", "closed") for number in range(900)],
-        kill_switches=[KillSwitchStatus("participant", "ACME", it, "ann", "\x1b[2J") for it in ("sym-1", "sym-2")],
+        kill_switches=[
+            KillSwitchStatus("participant", name="ACME", partition=it, who="ann", why="\x1b[2J")
+            for it in ("sym-1", "sym-2")
+        ],
         announced_results=[AnnouncedResult("RAIN", "1", NOW, "ann")] * 100,
-        sessions=[SessionSummary("gateway-1", f"S{number}", "ACME", True, 2, 2, 0) for number in range(1_000)],
+        sessions=[
+            SessionSummary(
+                "gateway-1", name=f"S{number}", participant="ACME", connected=True, next_in=2, next_out=2, in_flight=0
+            )
+            for number in range(1_000)
+        ],
         rejected_logons=[RejectedLogon(NOW - 3_600 * SECOND, "OLD-1", "NO"), RejectedLogon(NOW, "ACME-1", "NO")],
     )
-    nodes = [NodeSummary(f"n{number}", "host", number != 9, "ok", ()) for number in range(1, 10)]
+    nodes = [
+        NodeSummary(f"n{number}", host="host", running=number != 9, health="ok", processes=())
+        for number in range(1, 10)
+    ]
     assert show(ClusterStatus(**asdict(single), nodes=nodes, replication={})) == [
         "health: ok",
         "nodes: n9 unreachable, n1 ok, n2 ok, n3 ok, n4 ok, n5 ok, n6 ok, and 2 more",
@@ -123,7 +148,9 @@ def test_every_fault_at_once_fits_on_one_screen() -> None:
 
 
 def test_cause_from_a_monitor_of_release_1_5_takes_its_reason_from_the_checks() -> None:
-    check = Check("matcher:sym-1:a", False, False, False, 0, "matcher-a is not running")
+    check = Check(
+        "matcher:sym-1:a", connected=False, caught_up=False, current=False, age_s=0, reason="matcher-a is not running"
+    )
     health = Health("degraded", (check,), causes=(Cause("matcher-a", "PROCESS_DOWN"),))
     assert show(build_status(health=health))[1] == "  matcher-a reports PROCESS_DOWN: matcher-a is not running"
 
@@ -169,7 +196,9 @@ def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
 
 def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
     sessions = [
-        SessionSummary(gateway, name, "ACME", False, 2, 2, 0, unread_ms=unread_ms)
+        SessionSummary(
+            gateway, name, participant="ACME", connected=False, next_in=2, next_out=2, in_flight=0, unread_ms=unread_ms
+        )
         for gateway in ("gateway-1", "gateway-2")
         for name, unread_ms in (("ACME-1", None), ("ACME-DC", 95_400), ("BOLT-DC", 19_000))
     ]
@@ -182,7 +211,15 @@ def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
 
 def test_status_lists_a_session_once_at_the_gateway_that_it_is_connected_to() -> None:
     sessions = [
-        SessionSummary(gateway, name, "ACME", (gateway, name) == ("gateway-2", "ACME-1"), 2, 3, 0)
+        SessionSummary(
+            gateway,
+            name,
+            participant="ACME",
+            connected=(gateway, name) == ("gateway-2", "ACME-1"),
+            next_in=2,
+            next_out=3,
+            in_flight=0,
+        )
         for gateway in ("gateway-1", "gateway-2", "gateway-3")
         for name in ("ACME-1", "ACME-2")
     ]
@@ -194,7 +231,16 @@ def test_status_lists_a_session_once_at_the_gateway_that_it_is_connected_to() ->
 
 def test_status_names_a_session_whose_client_has_rejected_reports() -> None:
     sessions = [
-        SessionSummary("gateway-1", name, "ACME", True, 2, 2, 0, rejected_reports=count)
+        SessionSummary(
+            "gateway-1",
+            name,
+            participant="ACME",
+            connected=True,
+            next_in=2,
+            next_out=2,
+            in_flight=0,
+            rejected_reports=count,
+        )
         for name, count in (("ACME-1", 0), ("ACME-DC", 2))
     ]
     assert show(build_status(sessions=sessions))[1:-3] == ["session ACME-DC: its client has rejected 2 of its reports"]

@@ -6,16 +6,21 @@ from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import CheckpointLimits
 from exchange.matching.matcher import Matcher
 from exchange.streams.api import SEQUENCED, ReadRun
-from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus
 from ordinal.monitor.trading import PartitionTotals, update_totals
 from tests.kit.in_process_venue import PARTITIONS, venue
+from tests.kit.records import trading_status
 from tests.kit.waiting import until
 
 
 def replica(tag: str, tape_end: int, orders: int, started: int = 1, rewinds: int = 0) -> DecoderHostStatus:
     """Return the status of a matcher that has counted `orders` since it `started`, and a tenth of that as volume."""
-    trading = TradingStatus(
-        tape_end, tape_end, {"ALFA": "CONTINUOUS"}, {"ALFA": orders}, {}, {"ALFA": Decimal(orders) / 10}
+    trading = trading_status(
+        tape_end=tape_end,
+        resting_orders=tape_end,
+        phases={"ALFA": "CONTINUOUS"},
+        orders={"ALFA": orders},
+        volume={"ALFA": Decimal(orders) / 10},
     )
     decoder = DecoderStatus(
         kind="matcher", partition="sym-1", tag=tag, position=0, input_end=0, age_ns=0, rewinds=rewinds, trading=trading

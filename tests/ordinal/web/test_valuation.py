@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from exchange.market_data.state import InstrumentState, MarketState
-from exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
+from exchange.records.trading.market_data import MarkChanged
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, ResultAnnounced
 from exchange.records.trading.rules import LATEST_RULES, Rules
@@ -29,7 +29,7 @@ from ordinal.web.valuation import (
 )
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin, administer
-from tests.kit.records import instrument_set
+from tests.kit.records import instrument_defined, instrument_set, public_trade
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
@@ -37,8 +37,11 @@ CENTS = (1, 2, 1, 0)
 
 
 def traded(pair: str, price: str | None, volume: str = "1", since_listing: str = "1", **state: Any) -> InstrumentState:
-    mark = MarkChanged(pair, 1, price, volume, since_listing)
-    return InstrumentState("sym-1", InstrumentDefined(pair, CENTS, 100, None, *pair.split("/")), mark=mark, **state)
+    mark = MarkChanged(pair, time=1, price=price, volume=volume, traded=since_listing)
+    base, quote = pair.split("/")
+    return InstrumentState(
+        "sym-1", instrument_defined(pair, max_order_qty=100, base_asset=base, quote_asset=quote), mark=mark, **state
+    )
 
 
 def price_all(*instruments: InstrumentState, **results: str) -> dict[str, Decimal]:
@@ -89,7 +92,7 @@ def test_a_result_is_secret_while_the_contract_can_trade(result: ResultAnnounced
 
 def test_the_last_trade_counts_during_an_upgrade() -> None:
     instrument = traded("ALFA/USD", None)
-    instrument.summary.add([PublicTrade(1, 1, 1, 1050, 1, None, CENTS)])
+    instrument.summary.add([public_trade(cause=1, time=1, price=1050, quantity=1)])
     [mark] = list_marks([MarketState("sym-1", {"ALFA/USD": instrument})], {}, Rules.RELEASE_1_0)
     assert mark.price == Decimal("10.50")
 
@@ -101,13 +104,35 @@ def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> N
         "USD": balance("110.00", "0.00"),
     }  # fmt: skip
     assert value_balances("ACME", balances, {}, prices) == Valuation(
-        "ACME", "USD", "1010.45", "1000.50", "9.95",
-        [
-            Position("ALFA", "90", "100", "10.005", "900.45", "0", "90"),
-            Position("NEW", "5", "5", None, None, "0", "5"),
-            Position("USD", "110.00", "0.00", "1", "110.00", "0", "110.00"),
+        "ACME",
+        currency="USD",
+        equity="1010.45",
+        net_deposits="1000.50",
+        pnl="9.95",
+        positions=[
+            Position(
+                asset="ALFA",
+                quantity="90",
+                net_deposits="100",
+                price="10.005",
+                value="900.45",
+                collateral="0",
+                available="90",
+            ),
+            Position(
+                asset="NEW", quantity="5", net_deposits="5", price=None, value=None, collateral="0", available="5"
+            ),
+            Position(
+                asset="USD",
+                quantity="110.00",
+                net_deposits="0.00",
+                price="1",
+                value="110.00",
+                collateral="0",
+                available="110.00",
+            ),
         ],
-    )  # fmt: skip
+    )
     assert sum_balances("ACME", balances, prices).unpriced == 1
     assert sum_balances("ACME", {"ALFA": balance("-0.0001", "0")}, prices).pnl == "0.00"
     assert sum_balances("ACME", {"USD": balance(f"{10**36}.01", f"{10**36}.00")}, prices).pnl == "0.01"
@@ -115,7 +140,10 @@ def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> N
 
 def test_equal_pnl_shares_a_rank() -> None:
     pnl = {"D": "-1.00", "C": "9.00", "B": "10.00", "A": "9.00"}
-    ranked = rank_by_pnl(Standing(0, name, "", "", text, 0) for name, text in pnl.items())
+    ranked = rank_by_pnl(
+        Standing(rank=0, participant=name, equity="", net_deposits="", pnl=text, unpriced=0)
+        for name, text in pnl.items()
+    )
     assert [(each.rank, each.participant) for each in ranked] == [(1, "B"), (2, "A"), (2, "C"), (4, "D")]
 
 

@@ -1,7 +1,8 @@
 """A CreditVenue with collateralized contracts, which can move between its partitions."""
 
 import random
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 
 from exchange.ledger.state import LedgerState
 from exchange.records.codec import Payload
@@ -15,13 +16,10 @@ from exchange.records.ledger.operations import (
 )
 from exchange.records.ledger.transactions import Transaction, decode_transaction
 from exchange.records.trading.entities import Units
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
+from exchange.records.trading.operator_commands import InstrumentResumed
 from exchange.records.trading.order_entry import (
-    CancelOrder,
     NewOrder,
-    OrderAttributes,
     OrderOptions,
-    ReplaceOrder,
     SelfTradeMode,
 )
 from exchange.records.trading.phases import TradingPhase
@@ -35,7 +33,14 @@ from exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS, CreditVenue
-from tests.kit.records import instrument_set
+from tests.kit.records import (
+    amend_trade,
+    cancel_order,
+    instrument_set,
+    new_order,
+    phase_set,
+    replace_order,
+)
 from tests.kit.symbol_partition import BUY, SELL
 
 MEMBERS = ("DUNE", "ECHO", "FORD")
@@ -93,11 +98,11 @@ class ContractVenue(CreditVenue):
     def settle(self, symbol: str, price: str) -> None:
         self.put(self.homes[symbol], "refdata", InstrumentDelisted(symbol, settlement_price=price))
 
-    def request(self, participant: str, symbol: str, schema: type[Payload], *fields: object) -> Payload:
+    def request(self, participant: str, symbol: str, build: Callable[..., Payload], **fields: object) -> Payload:
         if symbol not in self.homes:
-            return super().request(participant, symbol, schema, *fields)
+            return super().request(participant, symbol, build, **fields)
         self.requests += 1
-        record = schema(1, self.requests, b"", f"C{self.requests}", *fields)
+        record = build(f"C{self.requests}", symbol=symbol, msg_seq_num=self.requests, **fields)
         self.put(self.homes[symbol], f"orders/{participant}/{participant}-1", record)
         return record
 
@@ -114,8 +119,18 @@ class ContractVenue(CreditVenue):
         """Sequence a limit or market order in a contract. With `stop_price` it is a stop order."""
         order_type = (1 if price is None else 2) + (2 if "stop_price" in options else 0)
         named = OrderOptions(**options) if options else None
-        attributes = OrderAttributes(None, symbol, side, order_type, lifetime, lots, price, named)
-        order = self.request(member, symbol, NewOrder, attributes, self.listings[symbol].instrument.units)
+        order = self.request(
+            member,
+            symbol,
+            new_order,
+            side=side,
+            quantity=lots,
+            price=price,
+            order_type=order_type,
+            time_in_force=lifetime,
+            options=named,
+            units=self.listings[symbol].instrument.units,
+        )
         self.orders.append((member, order))
         return order
 
@@ -125,7 +140,11 @@ class ContractVenue(CreditVenue):
     def amend(
         self, trade: Trade, price: str | None = None, quantity: str | None = "0", partition: str = "sym-1"
     ) -> None:
-        self.put(partition, "operator", AmendTrade(trade.cause, trade.number, price, quantity, "ada", ""))
+        self.put(
+            partition,
+            "operator",
+            amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity, who="ada"),
+        )
 
     def execute(self, operation: Operation) -> str:
         """Submit an operation, and return the name of its status."""
@@ -179,9 +198,11 @@ def put_random_input(venue: ContractVenue, choice: random.Random) -> None:
     elif draw < 0.7 and venue.orders:
         owner, order = choice.choice(venue.orders[-8:])
         symbol, side = order.attributes.symbol, order.attributes.side
-        replacement = ReplaceOrder, None, side, 2, None, choice.randrange(1, 9), choice.randrange(1, 21), order.units
-        schema, *fields = choice.choice(((CancelOrder, side), replacement, replacement))
-        venue.request(owner, symbol, schema, order.cl_ord_id, None, symbol, *fields)
+        replace = partial(
+            replace_order, quantity=choice.randrange(1, 9), price=choice.randrange(1, 21), units=order.units
+        )
+        build = choice.choice((cancel_order, replace, replace))
+        venue.request(owner, symbol, build, orig_cl_ord_id=order.cl_ord_id, side=side)
     elif draw < 0.78:
         venue.submit(Deposit(member, "USD", choice.randrange(1, 600)))
     elif draw < 0.9:
@@ -190,6 +211,6 @@ def put_random_input(venue: ContractVenue, choice: random.Random) -> None:
         venue.submit(choice.choice((FreezeAccount, UnfreezeAccount, UnfreezeAccount, UnfreezeAccount))(member))
     elif draw < 0.95:
         phase = choice.choice((TradingPhase.REOPENING_AUCTION, TradingPhase.CONTINUOUS, TradingPhase.CONTINUOUS))
-        venue.put(venue.homes[symbol], "operator", PhaseSet(symbol, phase, 0, "ada", ""))
+        venue.put(venue.homes[symbol], "operator", phase_set(phase, symbol=symbol, who="ada"))
     else:
         venue.tick(1)

@@ -2,7 +2,8 @@
 
 import random
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 
 from exchange.decoding.decoder import ReadLevel
 from exchange.hosting.decoders import decoder_specs
@@ -18,16 +19,22 @@ from exchange.records.ledger.operations import (
 )
 from exchange.records.positions import Destination, Record
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    MassCancel,
+    MassScope,
     NewOrder,
-    OrderAttributes,
     OrderOptions,
-    ReplaceOrder,
+    OrderType,
+    Side,
 )
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.rules import LATEST_RULES, RULES
-from tests.kit.records import instrument_set, participant_set
+from tests.kit.records import (
+    cancel_order,
+    instrument_set,
+    mass_cancel,
+    new_order,
+    participant_set,
+    replace_order,
+)
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")
 CHECKED = ("DUNE", "ECHO")
@@ -122,21 +129,49 @@ class CreditVenue:
     def submit(self, operation: Operation) -> None:
         self.put("clearing", "operations/ledger", Submission(operation))
 
-    def request(self, participant: str, symbol: str, schema: type[Payload], *fields: object) -> Payload:
-        """Sequence a member request with a new ClOrdID."""
+    def request(self, participant: str, symbol: str, build: Callable[..., Payload], **fields: object) -> Payload:
+        """Sequence a member request with a new ClOrdID. `build` is one of `tests.kit.records`, and gets `fields`."""
         self.requests += 1
-        record = schema(1, self.requests, b"", f"C{self.requests}", *fields)
+        record = build(f"C{self.requests}", symbol=symbol, msg_seq_num=self.requests, **fields)
         self.put(INSTRUMENTS[symbol][0], f"orders/{participant}/{participant}-1", record)
         return record
 
     def order(self, participant: str, symbol: str, side: int, lots: int, price: int | None, lifetime: int = 0) -> None:
-        attributes = OrderAttributes(None, symbol, side, 1 if price is None else 2, lifetime, lots, price)
-        self.orders.append(
-            (participant, self.request(participant, symbol, NewOrder, attributes, INSTRUMENTS[symbol][1]))
+        order_type = OrderType.MARKET if price is None else OrderType.LIMIT
+        order = self.request(
+            participant,
+            symbol,
+            new_order,
+            side=side,
+            quantity=lots,
+            price=price,
+            order_type=order_type,
+            time_in_force=lifetime,
+            units=INSTRUMENTS[symbol][1],
+        )
+        self.orders.append((participant, order))
+
+    def stop(self, participant: str, symbol: str, side: int, lots: int, stop_price: int) -> None:
+        self.request(
+            participant,
+            symbol,
+            new_order,
+            side=side,
+            quantity=lots,
+            order_type=OrderType.STOP,
+            options=OrderOptions(stop_price=stop_price),
+            units=INSTRUMENTS[symbol][1],
         )
 
     def cancel_all(self, participant: str, symbol: str) -> None:
-        self.request(participant, symbol, MassCancel, 1, symbol, None, True, (INSTRUMENTS[symbol][0],))
+        self.request(
+            participant,
+            symbol,
+            mass_cancel,
+            scope=MassScope.SYMBOL,
+            whole_participant=True,
+            targets=(INSTRUMENTS[symbol][0],),
+        )
 
     def tick(self, seconds: int) -> None:
         self.now += seconds * 1_000_000_000
@@ -173,17 +208,15 @@ def put_random_input(venue: CreditVenue, choice: random.Random) -> None:
     amount = choice.randrange(1, 1500 if asset == "USD" else 15)
     lots, price = choice.randrange(1, 8), choice.randrange(97, 104)
     if draw < 0.05:
-        stop = OrderAttributes(None, symbol, 1, 3, 0, lots, None, OrderOptions(stop_price=price))
-        venue.request(account, symbol, NewOrder, stop, INSTRUMENTS[symbol][1])
+        venue.stop(account, symbol, Side.BUY, lots, stop_price=price)
     elif draw < 0.5:
         limit, lifetime = choice.choice((None, *[price] * 9)), choice.choice((0, 0, 0, 1, 3, 4))
         venue.order(choice.choice(("ACME", *CHECKED)), symbol, choice.choice((1, 2)), lots, limit, lifetime)
     elif draw < 0.62 and venue.orders:
         owner, order = choice.choice(venue.orders[-6:])
         symbol, side = order.attributes.symbol, order.attributes.side
-        replacement = ReplaceOrder, None, side, 2, None, lots, price, order.units
-        schema, *fields = (CancelOrder, side) if draw < 0.54 else replacement
-        venue.request(owner, symbol, schema, order.cl_ord_id, None, symbol, *fields)
+        build = cancel_order if draw < 0.54 else partial(replace_order, quantity=lots, price=price, units=order.units)
+        venue.request(owner, symbol, build, orig_cl_ord_id=order.cl_ord_id, side=side)
     elif draw < 0.65:
         venue.cancel_all(account, symbol)
     elif draw < 0.92:
@@ -191,6 +224,8 @@ def put_random_input(venue: CreditVenue, choice: random.Random) -> None:
     elif draw < 0.94:
         venue.submit(Transfer(account, "ACME", asset, amount))
     elif draw < 0.96:
-        venue.submit(PlaceHold(f"h{venue.requests}", account, "ACME", asset, amount, 1))
+        venue.submit(
+            PlaceHold(f"h{venue.requests}", source=account, target="ACME", asset=asset, amount=amount, timeout_s=1)
+        )
     else:
         venue.tick(choice.choice((1, 3)))

@@ -7,8 +7,6 @@ import pytest
 from exchange.ledger.transactor import transactor
 from exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Operation, Withdrawal
 from exchange.records.ledger.transactions import Transaction, decode_transaction
-from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
@@ -20,8 +18,8 @@ from exchange.records.trading.trade_tape import (
     Trade,
     decode_tape,
 )
-from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
-from tests.kit.records import instrument_set
+from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS, CreditVenue
+from tests.kit.records import bust_trade, instrument_set, phase_set, replace_order
 from tests.kit.symbol_partition import BUY, SELL
 
 OVERDRAWN = "the ledger account is overdrawn by 10.00 USD; to trade again, deposit that"
@@ -56,7 +54,7 @@ class DebtorVenue(CreditVenue):
 
     def bust(self) -> None:
         trade = next(it for it in map(decode_tape, self.logs["sym-2"].streams["tape"]) if isinstance(it, Trade))
-        self.put("sym-2", "operator", AmendTrade(trade.cause, trade.number, None, "0", "ada", ""))
+        self.put("sym-2", "operator", bust_trade(trade.cause, trade_number=trade.number, who="ada"))
 
     def read_reports(self, stopped: Collection[str] = ()) -> list[str]:
         """Run, and describe what has happened to orders since the last call."""
@@ -81,11 +79,10 @@ def venue() -> DebtorVenue:
 
 
 def test_orders_of_every_kind_are_canceled_as_soon_as_the_matchers_hear_of_an_overdraft(venue: DebtorVenue) -> None:
-    stop = OrderAttributes(None, "ALFA", SELL, 3, 0, 1, None, OrderOptions(stop_price=90))
-    venue.request("DUNE", "ALFA", NewOrder, stop, INSTRUMENTS["ALFA"][1])
+    venue.stop("DUNE", "ALFA", SELL, 1, stop_price=90)
     venue.order("DUNE", "ALFA", SELL, 1, 100)
     venue.order("DUNE", "BETA", SELL, 1, 100)
-    venue.put("sym-2", "operator", PhaseSet("HALF", TradingPhase.OPENING_AUCTION, 0, "ada", ""))
+    venue.put("sym-2", "operator", phase_set(TradingPhase.OPENING_AUCTION, symbol="HALF", who="ada"))
     venue.order("DUNE", "HALF", SELL, 1, None)
     assert venue.read_reports() == ["OrderAccepted"] * 4
 
@@ -123,7 +120,14 @@ def test_parked_order_and_replace_are_rejected(venue: DebtorVenue) -> None:
     assert venue.read_reports() == ["OrderAccepted"]
     order = venue.orders[-1][1]
     venue.request(
-        "DUNE", "ALFA", ReplaceOrder, order.cl_ord_id, None, "ALFA", None, SELL, 2, None, 19, 100, order.units
+        "DUNE",
+        "ALFA",
+        replace_order,
+        orig_cl_ord_id=order.cl_ord_id,
+        side=SELL,
+        quantity=19,
+        price=100,
+        units=order.units,
     )
     venue.order("DUNE", "ALFA", SELL, 1, 101)
     venue.bust()

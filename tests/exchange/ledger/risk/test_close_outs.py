@@ -12,17 +12,16 @@ from exchange.records.trading.operator_commands import (
     CloseOut,
     InstrumentHalted,
     KillScope,
-    KillSwitchSet,
-    PhaseSet,
     ResetBudgets,
     SuspendBudgets,
 )
-from exchange.records.trading.order_entry import CancelOrder, Side
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet, ResultAnnounced, SafeModeSet
 from exchange.records.trading.rules import RULES, Rules
 from exchange.records.trading.trade_tape import InputRejected, decode_tape
 from tests.exchange.ledger.risk.contract_venue import ContractVenue
+from tests.kit.records import cancel_order, kill_switch_set, phase_set
 from tests.kit.symbol_partition import BUY, SELL
 
 DEPOSIT = (Leg(EXTERNAL, "USD", -1_000), Leg("DUNE", "USD", 1_000))
@@ -60,7 +59,19 @@ def charge_back(side: int = BUY, **keys: object) -> ContractVenue:
 def read(venue: ContractVenue, **fields: object) -> CloseOut:
     """Return the command that sells the 100 RAIN, as of now."""
     end = len(venue.logs["sym-1"].records)
-    command = CloseOut("DUNE", "close-out:DUNE-1", "RAIN", Side.SELL, "0.85", "100", "0", end, venue.now, "ada", "")
+    command = CloseOut(
+        "DUNE",
+        session="close-out:DUNE-1",
+        symbol="RAIN",
+        side=Side.SELL,
+        price="0.85",
+        quantity="100",
+        cash="0",
+        read_end=end,
+        read_at=venue.now,
+        who="ada",
+        why="",
+    )
     return structs.replace(command, **fields)
 
 
@@ -105,11 +116,13 @@ def test_what_restrains_the_member_does_not_prevent_it() -> None:
     venue.list_contract("RAIN", taker_fee="2", min_notional="50")
     venue.set_participant("DUNE", credit_check=True, max_notional="1")
     venue.submit(FreezeAccount("DUNE"))
-    venue.put("sym-1", "operator", KillSwitchSet(KillScope.PARTICIPANT, "DUNE", True, "ada", ""))
+    venue.put("sym-1", "operator", kill_switch_set(KillScope.PARTICIPANT, "DUNE", who="ada"))
     venue.put("sym-1", "operator", ResetBudgets("DUNE", "ada", ""))
     venue.run()
     cl_ord_id = f"CLOSE-OUT-sym-1-{len(venue.logs['sym-1'].records) + 1}"
-    venue.put("sym-1", "orders/DUNE/DUNE-1", CancelOrder(1, 9, b"", cl_ord_id, "NONE", None, "RAIN", Side.BUY))
+    venue.put(
+        "sym-1", "orders/DUNE/DUNE-1", cancel_order(cl_ord_id, orig_cl_ord_id="NONE", symbol="RAIN", msg_seq_num=9)
+    )
     assert close_out(venue, quantity="10") == ["10 at 90"]
     assert venue.list_trades()[-1].taker.cl_ord_id == f"{cl_ord_id}+"
     assert venue.state.find_overdrafts("DUNE") == {"USD": 118}
@@ -220,8 +233,8 @@ def test_a_bust_of_the_close_out_restores_the_position_and_the_debt() -> None:
     ("stream", "record", "reject"),
     [
         ("operator", InstrumentHalted("RAIN", "ada", ""), "INSTRUMENT_HALTED: RAIN is not in continuous trading"),
-        ("operator", PhaseSet("RAIN", TradingPhase.OPENING_AUCTION, 0, "ada", ""), "WRONG_PHASE: RAIN is not in"),
-        ("operator", KillSwitchSet(KillScope.VENUE, "", True, "ada", ""), "KILL_SWITCH: the venue's kill switch"),
+        ("operator", phase_set(TradingPhase.OPENING_AUCTION, symbol="RAIN", who="ada"), "WRONG_PHASE: RAIN is not in"),
+        ("operator", kill_switch_set(KillScope.VENUE, who="ada"), "KILL_SWITCH: the venue's kill switch"),
         ("operator", SuspendBudgets("DUNE", "ada", ""), "CREDIT_UNAVAILABLE: the budgets of DUNE are suspended"),
         ("refdata", SafeModeSet(True), "SAFE_MODE: nothing trades in safe mode"),
         ("refdata", ResultAnnounced("RAIN", "1", 2**62), "CONTRACT_CLOSED: the result of RAIN has been announced"),

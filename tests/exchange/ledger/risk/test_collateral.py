@@ -5,13 +5,13 @@ import cProfile
 import pytest
 
 from exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
-from exchange.records.trading.operator_commands import PhaseSet, ResetBudgets
-from exchange.records.trading.order_entry import NewOrder, OrderOptions, ReplaceOrder
+from exchange.records.trading.operator_commands import ResetBudgets
+from exchange.records.trading.order_entry import NewOrder, OrderOptions
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import PositionSettled, decode_tape
 from tests.exchange.ledger.risk.contract_venue import CENTS, ContractVenue
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS
-from tests.kit.records import instrument_set
+from tests.kit.records import instrument_set, phase_set, replace_order
 from tests.kit.symbol_partition import BUY, IOC, SELL
 
 FILL_OR_KILL = 4
@@ -39,7 +39,16 @@ def open_positions(**keys: object) -> ContractVenue:
 
 def replace(venue: ContractVenue, member: str, order: NewOrder, lots: int, price: int) -> None:
     side = order.attributes.side
-    venue.request(member, "RAIN", ReplaceOrder, order.cl_ord_id, None, "RAIN", None, side, 2, None, lots, price, CENTS)
+    venue.request(
+        member,
+        "RAIN",
+        replace_order,
+        orig_cl_ord_id=order.cl_ord_id,
+        side=side,
+        quantity=lots,
+        price=price,
+        units=CENTS,
+    )
 
 
 def test_each_side_needs_cash_for_its_worst_case() -> None:
@@ -194,11 +203,11 @@ def test_a_market_order_that_waits_reserves_its_worst_case() -> None:
     venue.send("DUNE", BUY, 10, None, stop_price=50)
     venue.send("DUNE", SELL, 100, None, stop_price=30)  # a stop loss needs nothing
     assert venue.read_reports() == ["INSUFFICIENT_CREDIT: required 10.00 USD, available 9.99 USD"]
-    venue.put("sym-1", "operator", PhaseSet("RAIN", TradingPhase.REOPENING_AUCTION, 0, "ada", ""))
+    venue.put("sym-1", "operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol="RAIN", who="ada"))
     venue.send("ECHO", BUY, 100, None)
     venue.send("FORD", SELL, 100, 100)
     venue.run()
-    venue.put("sym-1", "operator", PhaseSet("RAIN", TradingPhase.CONTINUOUS, 0, "ada", ""))
+    venue.put("sym-1", "operator", phase_set(TradingPhase.CONTINUOUS, symbol="RAIN", who="ada"))
     venue.run()
     assert (venue.read_cash("ECHO"), venue.list_alerts()) == ((0, 0), [])
 
@@ -324,8 +333,10 @@ def test_holders_hear_what_the_ledger_has_paid_after_a_move_and_a_later_bust() -
 def test_a_replace_reports_an_invalid_combination_before_a_price_above_the_maximum() -> None:
     venue = open_venue(4000, 0)
     order = venue.send("DUNE", BUY, 10, 40)
-    terms = BUY, 2, None, 10, 101, CENTS, OrderOptions(stop_price=50)
-    venue.request("DUNE", "RAIN", ReplaceOrder, order.cl_ord_id, None, "RAIN", None, *terms)
+    stop = OrderOptions(stop_price=50)
+    venue.request(
+        "DUNE", "RAIN", replace_order, orig_cl_ord_id=order.cl_ord_id, quantity=10, price=101, options=stop, units=CENTS
+    )
     assert [report.partition(":")[0] for report in venue.read_reports()] == ["INVALID_STOP_PRICE"]
 
 

@@ -9,7 +9,7 @@ import pytest
 from exchange.records.amounts import to_exact
 from exchange.records.ledger.operations import UnfreezeAccount, Withdrawal
 from exchange.records.ledger.trades import TradeExecuted
-from exchange.records.trading.order_entry import MassCancel
+from exchange.records.trading.order_entry import MassScope
 from tests.exchange.ledger.risk.contract_venue import (
     CONTRACTS,
     MEMBERS,
@@ -18,6 +18,7 @@ from tests.exchange.ledger.risk.contract_venue import (
     put_random_order,
 )
 from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS
+from tests.kit.records import mass_cancel
 
 pytestmark = pytest.mark.long
 
@@ -100,7 +101,9 @@ def run_trial(seed: int) -> Counter[str]:
         venue.run()
         check_budgets_agree(venue)
     for member, symbol in product(MEMBERS, CONTRACTS):
-        venue.request(member, symbol, MassCancel, 1, symbol, None, True, (venue.homes[symbol],))
+        venue.request(
+            member, symbol, mass_cancel, scope=MassScope.SYMBOL, whole_participant=True, targets=(venue.homes[symbol],)
+        )
     for member in MEMBERS:
         withdraw_free_cash(venue, member)
         total, held = venue.read_cash(member)

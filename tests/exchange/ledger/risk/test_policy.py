@@ -24,9 +24,8 @@ from exchange.records.ledger.operations import (
 )
 from exchange.records.ledger.transactions import Entry, Status, Transaction, decode_transaction
 from exchange.records.positions import Record
-from exchange.records.trading.credit import BudgetReturned, GrantBudget
-from exchange.records.trading.operator_commands import AmendTrade, PhaseSet, ResetBudgets, SuspendBudgets
-from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from exchange.records.trading.credit import BudgetReturned
+from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, decode_reference_data
 from exchange.records.trading.rules import RULES, Rules
@@ -35,7 +34,7 @@ from exchange.reference.venue_state import VenueState
 from ordinal.admin.controls.budgets import list_affected
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
-from tests.kit.records import instrument_set
+from tests.kit.records import bust_trade, grant_budget, instrument_set, phase_set
 from tests.kit.symbol_partition import BUY, IOC, SELL
 
 ACCEPTED = "OrderAccepted"
@@ -168,7 +167,7 @@ def test_market_order_buys_what_all_the_funds_allow(venue: CreditVenue) -> None:
     [
         Withdrawal("DUNE", "USD", 700),
         Transfer("DUNE", "ACME", "USD", 700),
-        PlaceHold("h", "DUNE", "ACME", "USD", 700),
+        PlaceHold("h", source="DUNE", target="ACME", asset="USD", amount=700),
         Chain((Withdrawal("DUNE", "USD", 300), Withdrawal("DUNE", "USD", 400))),
     ],
 )
@@ -225,7 +224,7 @@ TOO_LOW = "the available balance of DUNE is {} USD too low; cancel open orders t
     [
         (Withdrawal("DUNE", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
         (Transfer("DUNE", "ACME", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
-        (PlaceHold("h", "DUNE", "ACME", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
+        (PlaceHold("h", source="DUNE", target="ACME", asset="USD", amount=700), Rules.RELEASE_1_5, BUSY, Status.OK),
         (Withdrawal("DUNE", "USD", 701), Rules.RELEASE_1_5, TOO_LOW.format("3.51"), Status.INSUFFICIENT_FUNDS),
         (Withdrawal("DUNE", "USD", 700), Rules.RELEASE_1_4, TOO_LOW.format("3.50"), Status.OK),
     ],
@@ -288,7 +287,7 @@ def test_parked_order_does_not_trade_later_than_the_stall_timeout(venue: CreditV
 
 
 def test_market_buy_in_an_auction_gets_its_funds_back_from_another_partition(venue: CreditVenue) -> None:
-    venue.put("sym-2", "operator", PhaseSet("BETA", TradingPhase.REOPENING_AUCTION, 0, "jane", "news"))
+    venue.put("sym-2", "operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol="BETA", why="news"))
     venue.order("ACME", "BETA", SELL, 1, 100)
     assert send(venue, "BETA", BUY, None, 2) == ACCEPTED
     venue.order("ACME", "BETA", SELL, 1, 450)
@@ -296,14 +295,13 @@ def test_market_buy_in_an_auction_gets_its_funds_back_from_another_partition(ven
     assert budgets(venue) == [800, 200]
     venue.tick(1)
     venue.run()
-    venue.put("sym-2", "operator", PhaseSet("BETA", TradingPhase.CONTINUOUS, 0, "jane", "news"))
+    venue.put("sym-2", "operator", phase_set(TradingPhase.CONTINUOUS, symbol="BETA", why="news"))
     venue.run()
     assert (total(venue), total(venue, "BETA")) == (100, 2)
 
 
 def test_stop_gets_a_margin_again_after_a_recall(venue: CreditVenue) -> None:
-    stop = OrderAttributes(None, "BETA", BUY, 3, 0, 2, None, OrderOptions(stop_price=100))
-    venue.request("DUNE", "BETA", NewOrder, stop, INSTRUMENTS["BETA"][1])
+    venue.stop("DUNE", "BETA", BUY, 2, stop_price=100)
     venue.run()
     assert (submit(venue, Withdrawal("DUNE", "USD", 600)).status, budgets(venue)) == (Status.OK, [0, 200])
     for _ in range(3):
@@ -358,7 +356,7 @@ def test_bust_cancels_the_order_that_would_sell_what_was_bought(venue: CreditVen
     assert send(venue, "BETA", BUY, 100) == "Trade"
     cause = tape(venue, "sym-2")[-1].cause
     assert send(venue, "BETA", SELL, 200) == ACCEPTED
-    venue.put("sym-2", "operator", AmendTrade(cause, 1, None, "0", "jane", "error"))
+    venue.put("sym-2", "operator", bust_trade(cause, why="error"))
     venue.run()
     assert (last_report(venue, "BETA"), total(venue), alerts(venue)) == ("C3 INSUFFICIENT_CREDIT", 1000, [])
 
@@ -387,7 +385,8 @@ def test_opening_balances_are_deposited_once(venue: CreditVenue) -> None:
 
 
 @pytest.mark.parametrize(
-    "record", [BudgetReturned("DUNE", "USD", 1, 0, 0), GrantBudget("DUNE", "USD", "sym-1", 9, 1, 2)]
+    "record",
+    [BudgetReturned("DUNE", asset="USD", amount=1, reserved=0, recall=0), grant_budget("DUNE", amount=1, request=9)],
 )
 def test_submitter_cannot_change_a_budget(venue: CreditVenue, record: Operation) -> None:
     assert submit(venue, record).status is Status.MALFORMED
@@ -543,8 +542,7 @@ def test_two_partitions_do_not_take_the_same_funds_from_each_other_for_ever(venu
 
 def test_stop_gets_the_funds_that_are_in_another_partition(venue: CreditVenue) -> None:
     submit(venue, Deposit("DUNE", "USD", 999_000))
-    stop = OrderAttributes(None, "BETA", BUY, 3, 0, 10, None, OrderOptions(stop_price=10_000))
-    venue.request("DUNE", "BETA", NewOrder, stop, INSTRUMENTS["BETA"][1])
+    venue.stop("DUNE", "BETA", BUY, 10, stop_price=10_000)
     venue.run()
     assert send(venue, "ALFA", BUY, 100, 8000) == ACCEPTED
     venue.cancel_all("DUNE", "ALFA")

@@ -59,7 +59,7 @@ async def open_queries(venue: LedgerVenue, mode: str) -> LedgerQueries:
 @pytest.mark.parametrize("mode", ["running", "restarted", "stopped"])
 async def test_queries_combine_the_checkpoint_and_later_transactions(venue: LedgerVenue, mode: str) -> None:
     await venue.publish("trades/sym-1", TRADE)
-    await venue.submit(*(PlaceHold(name, "alice", "bob", "USD", 10) for name in "cab"))
+    await venue.submit(*(PlaceHold(name, source="alice", target="bob", asset="USD", amount=10) for name in "cab"))
     await venue.checkpoint()
     await venue.publish("trades/sym-1", TRADE)
     await venue.submit(ReleaseHold("b"), Deposit("bob", "USD", str(2**100)), Deposit("nobody", "USD", 1))

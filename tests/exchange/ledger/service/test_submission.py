@@ -54,7 +54,20 @@ async def test_operation_without_a_transaction_stops_the_service() -> None:
     pipeline.publish([b""] * 3, WaitLevel.COMMITTED, 0, 3)
 
     def commit(second: int, source: str = TRADES, position: int = 0) -> None:
-        pipeline.on_committed([Transaction(second, second * SECOND, source, position, "", "", None, Status.OK)])
+        pipeline.on_committed(
+            [
+                Transaction(
+                    id=second,
+                    time=second * SECOND,
+                    source=source,
+                    source_position=position,
+                    reference="",
+                    submitter="",
+                    operation=None,
+                    status=Status.OK,
+                )
+            ]
+        )
 
     commit(1, stream, 0)
     for second in range(2, 200):  # the others may not have been sequenced yet
@@ -74,7 +87,7 @@ async def lend_to_a_partition(venue: LedgerVenue) -> None:
 
 async def return_budget(venue: LedgerVenue) -> None:
     """Respond to the recall that is transaction 8."""
-    await venue.publish(TRADES, BudgetReturned("alice", "USD", exact(10_000), 0, 8))
+    await venue.publish(TRADES, BudgetReturned("alice", asset="USD", amount=exact(10_000), reserved=0, recall=8))
 
 
 @pytest.mark.parametrize("wait", WaitLevel)
@@ -106,7 +119,7 @@ async def test_freeze_does_not_wait_for_room(venue: LedgerVenue) -> None:
     payout = asyncio.create_task(venue.submit(Withdrawal("alice", "USD", 1)))
     await until(lambda: service.indexes.compute == 8)
     assert [each.status.name for each in await venue.submit(FreezeAccount("alice"))] == ["OK"]
-    await venue.publish(TRADES, BudgetReturned("alice", "USD", 0, 0, 8))
+    await venue.publish(TRADES, BudgetReturned("alice", asset="USD", amount=0, reserved=0, recall=8))
     assert [each.status.name for each in await payout] == ["ACCOUNT_FROZEN"]
 
 

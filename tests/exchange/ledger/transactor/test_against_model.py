@@ -48,7 +48,7 @@ OPENING = (
     OpenAccount("B"),
     Deposit("A", "USD", 100),
     Deposit("B", "USD", 100),
-    PlaceHold("g", "A", "B", "USD", 50, 2),
+    PlaceHold("g", source="A", target="B", asset="USD", amount=50, timeout_s=2),
 )
 
 

@@ -59,7 +59,7 @@ def test_overspent_budget_is_raised_to_zero_without_funds() -> None:
 def test_only_the_fill_of_a_resting_order_lowers_the_reservation(buyer_is_maker: bool, reserved: int) -> None:
     partition = funded(ACME=5000)
     request(partition, 5000)
-    partition.put(TRADES, BudgetReturned("ACME", "USD", 0, exact(4000), 0))
+    partition.put(TRADES, BudgetReturned("ACME", asset="USD", amount=0, reserved=exact(4000), recall=0))
     partition.trade(buyer_is_maker=buyer_is_maker)
     (budget,) = partition.transactor.ledger.state.list_budgets("ACME", "USD")
     assert (budget.amount, budget.reserved) == (exact(1850), exact(reserved))
@@ -80,7 +80,7 @@ def test_deficit_is_taken_back_once_across_partitions() -> None:
 def test_operation_is_rejected_only_if_it_lowers_the_funds_below_the_budgets() -> None:
     partition = funded(ACME=1000, BOLT=0)
     partition.put("refdata", participant_set("ACME", credit_lines={"USD": "5"}))
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 400))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=400))
     request(partition, 1100)
     assert partition.submit(Deposit("ACME", "USD", 100)).status is Status.OK
     assert partition.submit(PostHold("h")).status is Status.OK
@@ -96,7 +96,7 @@ def test_buyer_spends_its_fee_and_seller_its_quantity(buyer_is_maker: bool, rese
     partition.submit(Deposit("BOLT", "ALFA", 5))
     request(partition, 5000)
     partition.put(TRADES, BudgetRequested("BOLT", "ALFA", 1, exact(5, "ALFA")))
-    partition.put(TRADES, BudgetReturned("BOLT", "ALFA", 0, exact(5, "ALFA"), 0))
+    partition.put(TRADES, BudgetReturned("BOLT", asset="ALFA", amount=0, reserved=exact(5, "ALFA"), recall=0))
     partition.trade(buyer_is_maker=buyer_is_maker, buyer_fee=7, fee_decimals=2)
     state = partition.transactor.ledger.state
     (bought,), (sold,) = state.list_budgets("ACME", "USD"), state.list_budgets("BOLT", "ALFA")
@@ -107,7 +107,7 @@ def test_buyer_spends_its_fee_and_seller_its_quantity(buyer_is_maker: bool, rese
 def test_lower_credit_line_is_compared_with_the_available_balance(line: str, alerted: list[str]) -> None:
     partition = funded(ACME=100, BOLT=0)
     partition.put("refdata", participant_set("ACME", credit_lines={"USD": "50"}))
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 100))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=100))
     partition.trade()
     (changed,) = partition.put("refdata", participant_set("ACME", credit_lines={"USD": line}))
     assert [alert.text.partition(",")[0] for alert in changed.details.alerts] == alerted
@@ -147,7 +147,9 @@ def test_withdrawal_is_rejected_after_one_recall_that_returns_nothing() -> None:
     partition = funded(ACME=1000)
     request(partition, 1000)
     (recall,) = partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))
-    transactions = partition.put(TRADES, BudgetReturned("ACME", "USD", 0, exact(1000), recall.id))
+    transactions = partition.put(
+        TRADES, BudgetReturned("ACME", asset="USD", amount=0, reserved=exact(1000), recall=recall.id)
+    )
     assert [each.status.name for each in transactions] == ["OK", "INSUFFICIENT_FUNDS"]
 
 

@@ -67,7 +67,14 @@ def small() -> ClearingPartition:
 
 
 def test_only_executed_operations_move_the_window(small: ClearingPartition) -> None:
-    small.submit(Chain(tuple(PlaceHold(f"h{number}", "A", "B", "USD", 1, 1) for number in range(20))))
+    small.submit(
+        Chain(
+            tuple(
+                PlaceHold(f"h{number}", source="A", target="B", asset="USD", amount=1, timeout_s=1)
+                for number in range(20)
+            )
+        )
+    )
     small.submit(Withdrawal("A", "USD", 100), "wire-7")
     assert len(small.tick(1)) == 20
     for number in range(20):
@@ -78,7 +85,7 @@ def test_only_executed_operations_move_the_window(small: ClearingPartition) -> N
         assert small.submit(PAY, "wire-7").status is Status.REFERENCE_CONFLICT
         assert small.submit(Withdrawal("A", "USD", 100), "wire-7").status is Status.DUPLICATE
         assert send(small, "early", created_at=2 * small.now) is Status.CREATED_IN_FUTURE
-    assert small.submit(PlaceHold("h0", "A", "B", "USD", 1)).status is Status.HOLD_EXISTS
+    assert small.submit(PlaceHold("h0", source="A", target="B", asset="USD", amount=1)).status is Status.HOLD_EXISTS
 
 
 def test_retry_with_another_time_is_a_duplicate(small: ClearingPartition) -> None:
@@ -100,7 +107,7 @@ def test_retry_is_never_executed_whatever_the_clock_of_its_submitter(small: Clea
 def test_operation_is_too_old_only_once_a_reference_is_forgotten() -> None:
     partition = funded(A=10**6, B=0)
     partition.set_limit("deduplication_window", 1)
-    for operation in (PlaceHold("h", "A", "B", "USD", 1), PostHold("h"), PAY, PAY):
+    for operation in (PlaceHold("h", source="A", target="B", asset="USD", amount=1), PostHold("h"), PAY, PAY):
         partition.submit(operation)
     assert [send(partition, f"T{number}", created_at=0).name for number in range(3)] == ["OK", "OK", "TOO_OLD"]
 
@@ -278,7 +285,7 @@ def test_memory_does_not_grow_with_history_while_the_collector_is_off() -> None:
     tracemalloc.start()
     try:
         for number in range(1, 1501):
-            hold = PlaceHold(f"h{number}", "A", "B", "USD", 100, 86_400)
+            hold = PlaceHold(f"h{number}", source="A", target="B", asset="USD", amount=100, timeout_s=86_400)
             steps = (hold, PostHold(hold.hold), Reversal(number, legs), Chain((PAY, Withdrawal("B", "USD", 10**9))))
             for step, operation in enumerate(steps):
                 transactor.apply(0, OPERATIONS, 0, 0, 0, encode(Submission(operation, f"{number}.{step}")))

@@ -21,8 +21,8 @@ from tests.kit.clearing_partition import funded, with_function
 def test_no_transfer_or_withdrawal_changes_the_total_of_a_frozen_account() -> None:
     partition = with_function(load_example("split_payment"))
     payment = partition.submit(Transfer("ACME", "BOLT", "USD", 500))
-    partition.submit(PlaceHold("out", "ACME", "BOLT", "USD", 7))
-    partition.submit(PlaceHold("in", "BOLT", "ACME", "USD", 7))
+    partition.submit(PlaceHold("out", source="ACME", target="BOLT", asset="USD", amount=7))
+    partition.submit(PlaceHold("in", source="BOLT", target="ACME", asset="USD", amount=7))
     freeze = partition.submit(FreezeAccount("ACME"))
     assert partition.submit(FreezeAccount("ACME")).status is Status.OK
     partition.restart()
@@ -30,8 +30,8 @@ def test_no_transfer_or_withdrawal_changes_the_total_of_a_frozen_account() -> No
         Withdrawal("ACME", "USD", 10**9),
         Transfer("ACME", "BOLT", "USD", 1),
         Transfer("BOLT", "ACME", "USD", 1),
-        PlaceHold("h", "ACME", "BOLT", "USD", 1),
-        PlaceHold("h", "BOLT", "ACME", "USD", 1),
+        PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=1),
+        PlaceHold("h", source="BOLT", target="ACME", asset="USD", amount=1),
         PostHold("out"),
         PostHold("in"),
         payment.reversal(),

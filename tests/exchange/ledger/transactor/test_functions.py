@@ -75,7 +75,7 @@ def test_split_payment_posts_net_amounts(operation: CallFunction, expected: list
 
 def test_split_payment_checks_arguments_and_available_balance() -> None:
     partition = with_function(SPLIT)
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 9000))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=9000))
     calls = pay(0), pay(1, -1), pay(1, 10_001), pay(1001), pay(1000)
     assert [partition.submit(each).details.functions[0].code for each in calls] == [1, 1, 1, 2, 0]
 
@@ -122,16 +122,16 @@ def test_rejected_operation_leaves_the_function_usable(
 def test_state_outlives_versions_and_is_private_to_the_name(restart: bool) -> None:
     partition, digest = with_function(ADD_TO_KEY), sha256(ADD_TO_KEY).digest()
     for operation, effects in (
-        (add(1, 5), [ValueSet("f", "", "", 1, 5)]),
+        (add(1, 5), [ValueSet(function="f", account="", asset="", key=1, value=5)]),
         (RegisterFunction("f", SPLIT), [FunctionChanged("f", 2, sha256(SPLIT).digest())]),
         (add(1, 5), []),
         (RemoveFunction("f"), [FunctionChanged("f", 3, None)]),
         (RemoveFunction("f"), []),
         (add(1, 5), []),
         (RegisterFunction("f", ADD_TO_KEY), [FunctionChanged("f", 4, digest)]),
-        (add(1, 5), [ValueSet("f", "", "", 1, 10)]),
+        (add(1, 5), [ValueSet(function="f", account="", asset="", key=1, value=10)]),
         (RegisterFunction("g", ADD_TO_KEY), [FunctionChanged("g", 1, digest)]),
-        (add(1, 5, "g"), [ValueSet("g", "", "", 1, 5)]),
+        (add(1, 5, "g"), [ValueSet(function="g", account="", asset="", key=1, value=5)]),
     ):
         assert list(partition.submit(operation).details.effects) == effects
         if restart:

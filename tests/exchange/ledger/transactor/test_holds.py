@@ -7,7 +7,7 @@ from tests.kit.clearing_partition import SECOND, funded
 
 
 def hold(name: str, amount: int, timeout_s: int = 0) -> PlaceHold:
-    return PlaceHold(name, "A", "B", "USD", amount, timeout_s)
+    return PlaceHold(name, source="A", target="B", asset="USD", amount=amount, timeout_s=timeout_s)
 
 
 def test_hold_is_posted_partly_posted_wholly_or_released() -> None:
@@ -43,7 +43,10 @@ def test_deadline_is_exact_and_the_next_tick_releases_the_funds() -> None:
     partition.now += 1
     assert partition.submit(PostHold("h")).status is Status.HOLD_EXPIRED
     (expiry,) = partition.tick()
-    assert (expiry.operation, expiry.entries) == (ExpireHold("h"), (Entry("A", "USD", 0, 90, 0, 6),))
+    assert (expiry.operation, expiry.entries) == (
+        ExpireHold("h"),
+        (Entry("A", asset="USD", amount=0, total=90, held=0, previous=6),),
+    )
     assert partition.submit(ReleaseHold("h")).status is Status.HOLD_EXPIRED
 
 

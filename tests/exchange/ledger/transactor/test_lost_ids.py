@@ -9,9 +9,9 @@ from exchange.ledger.state import LedgerState
 from exchange.records.codec import encode
 from exchange.records.ledger.operations import Deposit, Leg, Reversal
 from exchange.records.ledger.transactions import Status
-from exchange.records.platform.epochs import RecordsLost
 from ordinal.history.audit.bookkeeping import BookkeepingAudit
 from tests.kit.clearing_partition import ClearingPartition, funded
+from tests.kit.records import records_lost
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def partition() -> ClearingPartition:
     partition = funded(alice=5)
     partition.submit(Deposit("alice", "USD", 1), "first")
     for next_id in (10**9, 10**12):
-        partition.put("operator", RecordsLost("ada", "it burnt", 0, 0, next_id))
+        partition.put("operator", records_lost(next_id=next_id))
         partition.restart()
         partition.submit(Deposit("alice", "USD", 1))
     return partition

@@ -38,9 +38,21 @@ def pay(amount: int, target: str = "B") -> Transfer:
 
 
 def test_transaction_describes_a_transfer_completely() -> None:
-    entries = (Entry("A", "USD", -30, 70, 0, 3), Entry("B", "USD", 30, 30, 0, 0))
+    entries = (
+        Entry("A", asset="USD", amount=-30, total=70, held=0, previous=3),
+        Entry("B", asset="USD", amount=30, total=30, held=0, previous=0),
+    )
     assert funded(A=100, B=0).submit(pay(30), "r1", "desk") == Transaction(
-        5, START_TIME, OPERATIONS, 3, "r1", "desk", pay(30), Status.OK, entries, previous_use=0
+        id=5,
+        time=START_TIME,
+        source=OPERATIONS,
+        source_position=3,
+        reference="r1",
+        submitter="desk",
+        operation=pay(30),
+        status=Status.OK,
+        entries=entries,
+        previous_use=0,
     )
 
 
@@ -52,7 +64,7 @@ def test_transaction_describes_a_transfer_completely() -> None:
         (OpenAccount("A"), Status.ACCOUNT_EXISTS),
         (DefineAsset("", 2), Status.INVALID_NAME),
         (DefineAsset("USD", 3), Status.ASSET_EXISTS),
-        (PlaceHold("", "@external", "@external", "EUR", 0), Status.INVALID_NAME),
+        (PlaceHold(hold="", source="@external", target="@external", asset="EUR", amount=0), Status.INVALID_NAME),
         (Transfer("@external", "@external", "EUR", 0), Status.INVALID_AMOUNT),
         (Transfer("@external", "@external", "EUR", 101), Status.RESERVED),
         (Transfer("C", "C", "EUR", 101), Status.SAME_ACCOUNT),
@@ -61,7 +73,7 @@ def test_transaction_describes_a_transfer_completely() -> None:
         (pay(101), Status.INSUFFICIENT_FUNDS),
         (pay(-1), Status.INVALID_AMOUNT),
         (pay(2**127), Status.INVALID_AMOUNT),
-        (PlaceHold("h", "@external", "A", "USD", 1), Status.RESERVED),
+        (PlaceHold("h", source="@external", target="A", asset="USD", amount=1), Status.RESERVED),
         (Withdrawal("@fees", "USD", 1), Status.INSUFFICIENT_FUNDS),
         (Deposit("B", "USD", str(2**127 - 100)), Status.OVERFLOW),
         (Reversal(5), Status.UNKNOWN_TRANSACTION),
@@ -119,7 +131,12 @@ def test_failed_chain_is_undone_before_the_next_operation() -> None:
 
 def test_linked_operation_sees_earlier_ones_but_not_later_ones() -> None:
     partition = funded(A=20)
-    steps = (OpenAccount("B"), PlaceHold("h", "A", "B", "USD", 9), PostHold("h"), Withdrawal("B", "USD", 4))
+    steps = (
+        OpenAccount("B"),
+        PlaceHold("h", source="A", target="B", asset="USD", amount=9),
+        PostHold("h"),
+        Withdrawal("B", "USD", 4),
+    )
     assert [entry.previous for entry in partition.submit(Chain(steps)).entries] == [3, 3, 0, 0, 3]
     assert partition.submit(Chain((pay(12), Deposit("A", "USD", 1)))).details.failed_index == 0
     assert (partition.balance("A"), partition.balance("B")) == ((11, 0), (5, 0))
@@ -128,7 +145,14 @@ def test_linked_operation_sees_earlier_ones_but_not_later_ones() -> None:
 def test_oversized_transaction_is_rejected() -> None:
     partition, name, amount = funded(), "\u20ac" * 66, 2**126
     partition.trade(buyer=name, seller=name)  # which opens an account of any name
-    partition.submit(Chain((Deposit(name, "USD", str(amount // 2)), PlaceHold("h", name, "@fees", "USD", str(2**120)))))
+    partition.submit(
+        Chain(
+            (
+                Deposit(name, "USD", str(amount // 2)),
+                PlaceHold("h", source=name, target="@fees", asset="USD", amount=str(2**120)),
+            )
+        )
+    )
     reversal = Reversal(3, (Leg(name, "USD", str(amount)), Leg(name, "USD", str(-amount))) * 128)
     assert partition.submit(reversal, "r").details.text == "the transaction exceeds 131072 bytes; split it"
     assert partition.submit(reversal, "r").details.first_status is Status.LIMIT_EXCEEDED
@@ -166,7 +190,7 @@ def test_full_tables_reject_submitters_but_not_trades() -> None:
     for name, value in (("ledger_accounts", 2), ("ledger_assets", 1), ("open_holds", 1)):
         partition.set_limit(name, value)
     partition.restart()
-    holds = tuple(PlaceHold(name, "A", "@fees", "USD", 1) for name in "gh")
+    holds = tuple(PlaceHold(name, source="A", target="@fees", asset="USD", amount=1) for name in "gh")
     operations = (Chain((OpenAccount("B"), OpenAccount("C"))), Chain(holds), DefineAsset("EUR", 2))
     assert [partition.submit(each).details for each in operations] == [
         Details(text="the limit of 2 is reached; raise limits.ledger_accounts", failed_index=1),
@@ -202,7 +226,7 @@ def test_transfer_shortcut_agrees_with_the_general_path() -> None:
         transfer, results = Transfer(source, target, "USD", amount), []
         for operation in (transfer, Chain((transfer,))):
             partition = funded(A=a, B=b)
-            partition.submit(PlaceHold("h", "A", "B", "USD", 1))
+            partition.submit(PlaceHold("h", source="A", target="B", asset="USD", amount=1))
             transaction = partition.submit(operation)
             results.append((transaction.status, transaction.entries, transaction.details.text))
         assert results[0] == results[1]
@@ -220,7 +244,7 @@ def test_only_a_transaction_with_alerts_points_to_the_previous_one() -> None:
 
 def test_plain_transfer_respects_holds_and_links_its_reference() -> None:
     partition = funded(ACME=100, BOLT=10)
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 40))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=40))
     transfers = [
         partition.submit(Transfer("ACME", "BOLT", "USD", cents), "r", f"by-{cents}") for cents in (59, 2, 0, 1)
     ]
@@ -234,7 +258,7 @@ def test_plain_movements_equal_those_of_the_builder(monkeypatch: pytest.MonkeyPa
         rng, results = random.Random(1), []
         for _ in range(100):
             partition = funded(ACME=rng.choice((1, 100, 2**62, 2**63 - 2, 2**63)), BOLT=rng.choice((0, 10)))
-            partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 40))
+            partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=40))
             partition.submit(rng.choices((OpenAccount("CRUX"), FreezeAccount("BOLT")), (4, 1))[0])
             for _ in range(12):
                 source, target = rng.choices(("ACME", "BOLT", "CRUX", "@fees", "@external"), (5, 5, 2, 1, 1), k=2)
@@ -271,5 +295,10 @@ def test_every_use_of_an_unknown_asset_is_rejected() -> None:
 def test_chain_can_replace_a_hold_at_the_limit() -> None:
     partition = funded(ACME=5, BOLT=0)
     partition.set_limit("open_holds", 1)
-    partition.submit(PlaceHold("g", "ACME", "BOLT", "USD", 1))
-    assert partition.submit(Chain((ReleaseHold("g"), PlaceHold("h", "ACME", "BOLT", "USD", 1)))).status is Status.OK
+    partition.submit(PlaceHold("g", source="ACME", target="BOLT", asset="USD", amount=1))
+    assert (
+        partition.submit(
+            Chain((ReleaseHold("g"), PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=1)))
+        ).status
+        is Status.OK
+    )

@@ -26,7 +26,7 @@ from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCor
 from exchange.records.ledger.transactions import Status, Transaction
 from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amend_trade, amounts
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, book_amendment
 from tests.kit.records import instrument_set, participant_set
 
 TAKE_A_COIN = Withdrawal("BOLT", "ALFA", 1)
@@ -64,12 +64,12 @@ def sell_and_withdraw(partition: ClearingPartition) -> None:
 
 def bust(partition: ClearingPartition) -> Transaction:
     sell_and_withdraw(partition)
-    return amend_trade(partition, TradeBusted)
+    return book_amendment(partition, TradeBusted)
 
 
 def correct(partition: ClearingPartition) -> Transaction:
     sell_and_withdraw(partition)
-    return amend_trade(partition, TradeCorrected, price=1000)
+    return book_amendment(partition, TradeCorrected, price=1000)
 
 
 def sell_contract(partition: ClearingPartition) -> None:
@@ -140,12 +140,12 @@ def test_no_operation_takes_funds_from_an_overdrawn_member() -> None:
     run(partition, RegisterFunction("split", load_example("split_payment")), Deposit("CRUX", "ALFA", 5))
     gift = partition.submit(Transfer("CRUX", "BOLT", "ALFA", 1))
     deposit = partition.submit(Deposit("BOLT", "ALFA", 1))
-    run(partition, PlaceHold("earlier", "BOLT", "CRUX", "ALFA", 1))
+    run(partition, PlaceHold("earlier", source="BOLT", target="CRUX", asset="ALFA", amount=1))
     bust(partition)
     for operation in (
         TAKE_A_COIN,
         Transfer("BOLT", "CRUX", "ALFA", 1),
-        PlaceHold("later", "BOLT", "CRUX", "ALFA", 1),
+        PlaceHold("later", source="BOLT", target="CRUX", asset="ALFA", amount=1),
         PostHold("earlier"),
         CallFunction("split", ("BOLT", "CRUX", "ACME"), ("ALFA",), (2, 0)),
         gift.reversal(),
@@ -156,7 +156,7 @@ def test_no_operation_takes_funds_from_an_overdrawn_member() -> None:
         rejected = partition.submit(operation)
         assert rejected.status is Status.ACCOUNT_OVERDRAWN, operation
         assert rejected.details.text == "account 'BOLT' is overdrawn by 31.50 USD; deposit that, or force the operation"
-    incoming = PlaceHold("in", "CRUX", "BOLT", "ALFA", 1), PostHold("in")
+    incoming = PlaceHold("in", source="CRUX", target="BOLT", asset="ALFA", amount=1), PostHold("in")
     assert run(partition, ReleaseHold("earlier"), *incoming) == ["OK", "OK", "OK"]
     assert partition.balance("BOLT", "ALFA") == (13, 0)
 
@@ -193,8 +193,8 @@ def test_block_ends_without_a_deposit(remedy: Callable[[ClearingPartition], Tran
 def test_held_funds_do_not_cover_a_debt_until_the_hold_ends() -> None:
     partition = open_venue()
     partition.trade()
-    run(partition, PlaceHold("payout", "BOLT", "CRUX", "USD", 3150, timeout_s=5))
-    amend_trade(partition, TradeBusted)
+    run(partition, PlaceHold("payout", source="BOLT", target="CRUX", asset="USD", amount=3150, timeout_s=5))
+    book_amendment(partition, TradeBusted)
     assert run(partition, PostHold("payout"), TAKE_A_COIN) == ["ACCOUNT_OVERDRAWN", "ACCOUNT_OVERDRAWN"]
     partition.tick(5)
     assert (overdrawn(partition), partition.balance("BOLT")) == ({}, (0, 0))
@@ -282,7 +282,7 @@ def test_short_position_beyond_its_line_needs_a_higher_line_or_the_settlement() 
 
 def test_administrator_can_force_funds_out_but_only_those_that_exist() -> None:
     partition = open_venue()
-    run(partition, PlaceHold("earlier", "BOLT", "CRUX", "ALFA", 1))
+    run(partition, PlaceHold("earlier", source="BOLT", target="CRUX", asset="ALFA", amount=1))
     bust(partition)
     run(partition, FreezeAccount("BOLT"), FreezeAccount("ACME"))
     forced = TAKE_A_COIN, PostHold("earlier"), Transfer("BOLT", "@fees", "ALFA", 7)

@@ -15,7 +15,7 @@ from exchange.records.ledger.transactions import Status
 from exchange.records.trading.entities import Token
 from ordinal.api.ledger.presenter import Presenter
 from tests.exchange.ledger.functions.modules import load_example
-from tests.kit.clearing_partition import TRADE, ClearingPartition, amend_trade, amounts, funded, with_function
+from tests.kit.clearing_partition import TRADE, ClearingPartition, amounts, book_amendment, funded, with_function
 
 DUST: dict[str, Any] = {"base": "BTC", "price": 90_000_00, "quantity": 5, "quantity_decimals": 8}
 """0.00000005 BTC at 90,000.00, which is 0.45 cents."""
@@ -68,9 +68,9 @@ def test_bust_of_the_fill_that_paid_does_not_make_the_others_free() -> None:
     partition.set_limit("remembered_trades", 10)
     for cause in (1, 2):
         partition.trade(cause=cause, **DUST)
-    amend_trade(partition, TradeBusted, cause=1, **DUST)
+    book_amendment(partition, TradeBusted, cause=1, **DUST)
     assert totals(partition, "ACME", "BOLT", "@rounding") == [-1, 0, 1]
-    amend_trade(partition, TradeBusted, cause=2, **DUST)
+    book_amendment(partition, TradeBusted, cause=2, **DUST)
     assert totals(partition, "ACME", "BOLT", "@rounding") == [0, 0, 0]
 
 

@@ -70,7 +70,10 @@ class Payouts:
         for recall in self.open_recalls[:count]:
             self._answered += 1
             (budget,) = self.partition.transactor.ledger.state.list_budgets(recall.account, "USD")
-            self.partition.put(TRADES, BudgetReturned(recall.account, "USD", budget.amount, 0, recall.recall))
+            self.partition.put(
+                TRADES,
+                BudgetReturned(recall.account, asset="USD", amount=budget.amount, reserved=0, recall=recall.recall),
+            )
 
 
 def pay(member: str, cents: int = 600) -> Withdrawal:
@@ -86,7 +89,7 @@ def split(member: str) -> CallFunction:
     [
         [pay(member) for member in MEMBERS],
         [Transfer(member, "BANK", "USD", 600) for member in MEMBERS],
-        [PlaceHold(member, member, "BANK", "USD", 600) for member in MEMBERS],
+        [PlaceHold(member, source=member, target="BANK", asset="USD", amount=600) for member in MEMBERS],
         [Chain((Transfer(member, "BANK", "USD", 600), pay("BANK"))) for member in MEMBERS],
         [split(member) for member in MEMBERS],
         [Chain(tuple(map(pay, MEMBERS)))],
@@ -111,7 +114,7 @@ def test_operations_of_one_account_share_a_recall() -> None:
 
 def test_other_accounts_do_not_wait() -> None:
     run = Payouts()
-    hold = PlaceHold("h", "BANK", "SHOP", "USD", 1)
+    hold = PlaceHold("h", source="BANK", target="SHOP", asset="USD", amount=1)
     others = FreezeAccount("B"), Deposit("C", "USD", 1), pay("SHOP"), hold, PostHold("h"), OpenAccount("D")
     run.submit(pay("A"), *others, DefineAsset("EUR", 2), split("BANK"))
     assert run.outcomes == [f"{index} OK" for index in range(1, 9)]
@@ -122,8 +125,12 @@ def test_other_accounts_do_not_wait() -> None:
     [
         (pay("A", 1001), Deposit("A", "USD", 1), "OK"),
         (Transfer("A", "BANK", "USD", 600), pay("BANK", 1600), "OK"),
-        (PlaceHold("h", "A", "BANK", "USD", 600), PostHold("h"), "OK"),
-        (PlaceHold("h", "A", "BANK", "USD", 600), PlaceHold("h", "SHOP", "@fees", "USD", 1), "HOLD_EXISTS"),
+        (PlaceHold("h", source="A", target="BANK", asset="USD", amount=600), PostHold("h"), "OK"),
+        (
+            PlaceHold("h", source="A", target="BANK", asset="USD", amount=600),
+            PlaceHold("h", source="SHOP", target="@fees", asset="USD", amount=1),
+            "HOLD_EXISTS",
+        ),
         (Submission(pay("A"), "wire-7"), Submission(pay("A"), "wire-7"), "DUPLICATE"),
         (Submission(pay("A"), "wire-7"), Submission(pay("BANK"), "wire-7"), "REFERENCE_CONFLICT"),
         (Chain((OpenAccount("D"), pay("A"))), FreezeAccount("D"), "OK"),
@@ -142,7 +149,7 @@ def test_dependent_operation_keeps_its_place(first: Operation, second: Operation
 
 def test_waiting_post_keeps_the_accounts_of_its_hold_in_order() -> None:
     run = Payouts()
-    run.submit(PlaceHold("h", "A", "BANK", "USD", 600))
+    run.submit(PlaceHold("h", source="A", target="BANK", asset="USD", amount=600))
     run.partition.restart()
     run.submit(Chain((PostHold("h"), pay("B"))), pay("BANK", 1600))
     run.respond()
@@ -153,7 +160,9 @@ def draw_operation(choice: random.Random) -> Operation:
     source, target = choice.sample((*MEMBERS, "BANK", "SHOP"), 2)
     cents, hold = choice.choice((100, 600, 1100)), choice.choice("gh")
     moves = pay(source, cents), Deposit(target, "USD", cents), Transfer(source, target, "USD", cents), split(source)
-    return choice.choice((*moves, PlaceHold(hold, source, target, "USD", cents), PostHold(hold), ReleaseHold(hold)))
+    return choice.choice(
+        (*moves, PlaceHold(hold, source, target, asset="USD", amount=cents), PostHold(hold), ReleaseHold(hold))
+    )
 
 
 @pytest.mark.long
@@ -239,7 +248,9 @@ def test_lost_recall_times_out_although_later_ones_are_answered() -> None:
     run = Payouts()
     run.submit(pay("A"), pay("B"))
     run.partition.tick(1)
-    run.partition.put(TRADES, BudgetReturned("B", "USD", exact(1000), 0, run.open_recalls[1].recall))
+    run.partition.put(
+        TRADES, BudgetReturned("B", asset="USD", amount=exact(1000), reserved=0, recall=run.open_recalls[1].recall)
+    )
     run.partition.tick(1)
     assert run.outcomes == ["1 OK", "0 INSUFFICIENT_FUNDS"]
 

@@ -43,7 +43,7 @@ def totals(partition: ClearingPartition, asset: str) -> list[int]:
         Deposit("ACME", "ALFA", 1),
         Withdrawal("ACME", "ALFA", 1),
         Transfer("ACME", "BOLT", "ALFA", 1),
-        PlaceHold("h", "ACME", "BOLT", "ALFA", 1),
+        PlaceHold("h", source="ACME", target="BOLT", asset="ALFA", amount=1),
     ],
 )
 def test_only_trades_move_a_contract(partition: ClearingPartition, operation: Operation) -> None:

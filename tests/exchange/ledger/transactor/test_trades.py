@@ -40,10 +40,10 @@ def test_funded_trade_moves_both_assets_without_alerts() -> None:
     partition.submit(Deposit("BOLT", "ALFA", 50))
     trade = partition.trade()
     assert trade.entries == (
-        Entry("ACME", "ALFA", 30, 30, 0, 3),
-        Entry("BOLT", "ALFA", -30, 20, 0, 7),
-        Entry("ACME", "USD", -3150, 0, 0, 3),
-        Entry("BOLT", "USD", 3150, 3150, 0, 7),
+        Entry("ACME", asset="ALFA", amount=30, total=30, held=0, previous=3),
+        Entry("BOLT", asset="ALFA", amount=-30, total=20, held=0, previous=7),
+        Entry("ACME", asset="USD", amount=-3150, total=0, held=0, previous=3),
+        Entry("BOLT", asset="USD", amount=3150, total=3150, held=0, previous=7),
     )
     assert trade.details == Details()
     assert partition.submit(trade.reversal()).status is Status.NOT_REVERSIBLE
@@ -63,7 +63,7 @@ def test_unfunded_trade_is_booked_with_linked_alerts() -> None:
 
 def test_overdrawn_account_can_receive_and_post_its_holds_but_not_pay() -> None:
     partition = funded(ACME=100, BOLT=0)
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 100))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=100))
     partition.trade()
     deposit = Deposit("ACME", "USD", 50)
     operations = (deposit, PostHold("h"), Chain((deposit, Withdrawal("ACME", "USD", 1))))
@@ -91,7 +91,7 @@ def test_trade_shortcut_agrees_with_the_general_path(monkeypatch: pytest.MonkeyP
         rng, transactions = random.Random(1), []
         for _ in range(100):
             partition = funded(ACME=rng.choice((1, 3_200, 2**63 - 2, 2**63)), BOLT=10_000)
-            partition.submit(PlaceHold("h", "BOLT", "ACME", "USD", 9_000))
+            partition.submit(PlaceHold("h", source="BOLT", target="ACME", asset="USD", amount=9_000))
             for _ in range(10):
                 buyer, seller = rng.choices(("ACME", "BOLT", "@rounding"), (9, 9, 1), k=2)
                 trade = replace(TRADE, buyer=buyer, seller=seller, base=rng.choices(("ALFA", "USD"), (19, 1))[0])
@@ -133,6 +133,6 @@ def test_trade_between_existing_balances_moves_its_exact_value(price: int, quant
 
 def test_hold_beyond_64_bits_blocks_a_transfer_from_a_smaller_balance() -> None:
     partition = funded(ACME=2**63, BOLT=1)
-    partition.submit(PlaceHold("h", "ACME", "BOLT", "USD", 2**63))
+    partition.submit(PlaceHold("h", source="ACME", target="BOLT", asset="USD", amount=2**63))
     partition.trade()
     assert partition.submit(Transfer("ACME", "BOLT", "USD", 1)).status is Status.INSUFFICIENT_FUNDS

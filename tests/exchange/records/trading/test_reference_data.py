@@ -29,7 +29,18 @@ from tests.kit.records import account_set, calendar_set, instrument_set, partici
 ALFA = instrument_set("ALFA", name="Alfa plc", identifiers={"isin": "GB00BH4HKS39"})
 COPY = session_set("ACME-DC", "$argon2id$secret", purpose="drop_copy", scope_sessions=["BOLT-1"])
 TOKEN = TokenSet(Token(name="ops", role="treasury"), "5ec2e7")
-CALENDAR = calendar_set(86_399, schedule=Schedule(None, 100, None, 200, UTC, (0, 6), (20270101,)))
+CALENDAR = calendar_set(
+    86_399,
+    schedule=Schedule(
+        opening_auction=None,
+        continuous=100,
+        closing_auction=None,
+        close=200,
+        zone=UTC,
+        weekdays=(0, 6),
+        holidays=(20270101,),
+    ),
+)
 WELL_FORMED = [
     ALFA, COPY, TOKEN, CALENDAR, participant_set("ACME"), account_set("A-17", "ACME"), LimitSet("remembered_orders", 1),
     AssetSet(Asset(name="USD", scale=2)), SessionRemoved("ACME-3", "jane", "ticket 8"), SessionDisabled("ACME-3", True),

@@ -67,13 +67,19 @@ class LogWriter:
         """Append records to a stream in one message."""
         token = self.fold.streams.get(stream, StreamFold()).fencing_token
         first = StreamPosition(self.fold.end_of(stream))
-        await self.send(Append(self.fold.partition, stream, first, token, None, [(LogTimeNs(7), list(payloads))]))
+        await self.send(
+            Append(
+                self.fold.partition, stream, first, fencing_token=token, tag=None, runs=[(LogTimeNs(7), list(payloads))]
+            )
+        )
 
     async def fill(self, stream: str, count: int, size: int) -> None:
         """Append `count` messages with a record of `size` bytes each, and then an index entry."""
         end, runs = self.fold.end_of(stream), [(LogTimeNs(7), [bytes(size)])]
         positions = map(StreamPosition, range(end, end + count))
-        await self.send(*(Append(self.fold.partition, stream, first, 0, None, runs) for first in positions))
+        await self.send(
+            *(Append(self.fold.partition, stream, first, fencing_token=0, tag=None, runs=runs) for first in positions)
+        )
         await self.index()
 
     async def index(self, entry: bytes | None = None) -> None:
@@ -90,9 +96,11 @@ class LogWriter:
                 state = self.fold.streams.get(stream, StreamFold())
                 first = StreamPosition(max(0, state.end + choose.choice((0, 0, 0, -1, 1))))
                 runs = [(LogTimeNs(at), [choose.randbytes(6) for _ in range(choose.randint(1, 3))]) for at in (1, 2)]
-                attempts.append(Append(partition, stream, first, state.fencing_token, None, runs))
+                attempts.append(Append(partition, stream, first, state.fencing_token, tag=None, runs=runs))
                 if choose.random() < 0.1:
-                    attempts.append(Claim(partition, stream, state.fencing_token + 1, "writer", "1"))
+                    attempts.append(
+                        Claim(partition, stream, fencing_token=state.fencing_token + 1, process="writer", instance="1")
+                    )
             await self.send(*attempts)
             await self.index()
             if choose.random() < 0.3:
@@ -134,7 +142,19 @@ class Venue:
             await writer.index()
 
     async def checkpoint(self, input_end: int, snapshot: int) -> None:
-        record = Checkpoint("matcher", "sym-1", "a", "1", "", input_end, [], snapshot, snapshot, 1, b"")
+        record = Checkpoint(
+            "matcher",
+            partition="sym-1",
+            tag="a",
+            version="1",
+            source_digest="",
+            input_end=input_end,
+            outputs=[],
+            first_part_position=snapshot,
+            contents_position=snapshot,
+            contents_pieces=1,
+            digest=b"",
+        )
         await self.writers["command"].append(CHECKPOINTS, [encode(record)])
         await self.writers["command"].index()
 

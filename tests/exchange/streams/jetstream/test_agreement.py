@@ -158,7 +158,16 @@ class Trial:
         for _ in range(count):
             state = self.server.fold.streams.get(stream, StreamFold())
             runs = [(LogTimeNs(7), [b"%d" % state.end])]
-            self.server.write(Append(PARTITION, stream, StreamPosition(state.end), state.fencing_token, None, runs))
+            self.server.write(
+                Append(
+                    PARTITION,
+                    stream,
+                    first=StreamPosition(state.end),
+                    fencing_token=state.fencing_token,
+                    tag=None,
+                    runs=runs,
+                )
+            )
 
     async def claim(self, client: JetStreamClient, stream: str, token: int = NEXT_TOKEN) -> Writer:
         self.writers.append(Writer(self.server, await client.claim(PARTITION, stream, token, preempts=True)))
@@ -492,7 +501,7 @@ def test_owner_that_has_missed_a_takeover_settles_nothing_more(is_purged: bool) 
         writer.stage(1)
         await writer.publication.wait_settled()
         connection.is_deaf = True
-        trial.server.write(Claim(PARTITION, "orders/A", 2, "other", "1"))
+        trial.server.write(Claim(PARTITION, stream="orders/A", fencing_token=2, process="other", instance="1"))
         trial.append("tape")
         if is_purged:  # the stream's next message then names no predecessor
             connection.is_deaf, connection.reason = False, "paused"

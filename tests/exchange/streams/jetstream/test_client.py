@@ -308,10 +308,25 @@ async def test_messages_that_disagree_with_their_subject_are_ignored(venue: Venu
     async with venue.client("one") as one, venue.cluster.connection(venue.name) as admin:
         reader = Recorder(SETTLED, Position(0)).subscribe(one)
         for stream, payload in (
-            ("orders", encode_attempt(Append("sym-1", "tape", 0, 0, "a", [(0, [b"other stream"])]))),
-            ("tape", encode_attempt(Append("sym-2", "tape", 0, 0, "a", [(0, [b"other partition"])]))),
+            (
+                "orders",
+                encode_attempt(
+                    Append("sym-1", stream="tape", first=0, fencing_token=0, tag="a", runs=[(0, [b"other stream"])])
+                ),
+            ),
+            (
+                "tape",
+                encode_attempt(
+                    Append("sym-2", stream="tape", first=0, fencing_token=0, tag="a", runs=[(0, [b"other partition"])])
+                ),
+            ),
             ("tape", b"\xc1 not MessagePack"),
-            ("tape", encode_attempt(Append("sym-1", "tape", 0, 0, "a", [(0, [b"valid"])]))),
+            (
+                "tape",
+                encode_attempt(
+                    Append("sym-1", stream="tape", first=0, fencing_token=0, tag="a", runs=[(0, [b"valid"])])
+                ),
+            ),
         ):
             admin.publish(admin.subjects.stream("sym-1", stream), payload)
         assert await reader.until(1) == [(0, "tape", 0, b"valid")]

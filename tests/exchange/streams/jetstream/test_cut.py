@@ -40,8 +40,8 @@ def take_cut(choose: random.Random, chains: tuple[tuple[str, ...], ...]) -> str:
         partition, stream = remaining.pop(0).split()
         ends[partition] += 1
         written.append((partition, ends[partition]))
-        append = Append(partition, stream, StreamPosition(0), 0, None, [])
-        attempt = Claim(partition, stream, 1, "", "") if stream == "claim" else append
+        append = Append(partition, stream, first=StreamPosition(0), fencing_token=0, tag=None, runs=[])
+        attempt = Claim(partition, stream, fencing_token=1, process="", instance="") if stream == "claim" else append
         entries.append(NatsLogEntry(ends[partition], LogTimeNs(0), 0, attempt))
         if not remaining:
             open_chains.remove(chain)

@@ -30,15 +30,25 @@ async def write_three_blocks(writer: LogWriter) -> None:
     """Fill two of the server's block files of 8 MiB and begin a third. Each starts with a marker."""
     await writer.append("claimed", [b"only a claim follows this record"])
     await writer.append("fenced", [b"old owner"])
-    late = [Append("sym-1", "fenced", StreamPosition(1 + n), 0, None, [(LogTimeNs(7), [b"late"])]) for n in range(40)]
-    await writer.send(Claim("sym-1", "fenced", 1, "claimant", "1"), *late)
+    late = [
+        Append(
+            "sym-1",
+            stream="fenced",
+            first=StreamPosition(1 + n),
+            fencing_token=0,
+            tag=None,
+            runs=[(LogTimeNs(7), [b"late"])],
+        )
+        for n in range(40)
+    ]
+    await writer.send(Claim("sym-1", stream="fenced", fencing_token=1, process="claimant", instance="1"), *late)
     await writer.append("fenced", [b"new owner"])
     for marker in (b"first block", b"second block", b"third block"):
         await writer.append("markers", [marker])
         await writer.write_randomly(STREAMS, 2)
         for _ in range(0 if marker == b"third block" else 17):
             await writer.append("padding", [bytes(500_000)])
-    await writer.send(Claim("sym-1", "claimed", 1, "writer", "1"))
+    await writer.send(Claim("sym-1", stream="claimed", fencing_token=1, process="writer", instance="1"))
 
 
 def shift_subject_end(block: Path, subject: str, shift: int) -> None:

@@ -25,7 +25,14 @@ from exchange.streams.jetstream.subjects import PERMANENT_PREFIX, PERMANENT_STRE
 
 def append(stream: str, first: int, *runs: str, token: int = 0, tag: str | None = None) -> Append:
     """Build an attempt in which each character of a run is a record, and the run's index is its event time."""
-    return Append("sym-1", stream, first, token, tag, [(at, [c.encode() for c in run]) for at, run in enumerate(runs)])
+    return Append(
+        "sym-1",
+        stream,
+        first,
+        fencing_token=token,
+        tag=tag,
+        runs=[(at, [c.encode() for c in run]) for at, run in enumerate(runs)],
+    )
 
 
 def fold_all(fold: PartitionFold, *attempts: Attempt | None) -> list[tuple[int, str, int, int, bytes]]:
@@ -56,10 +63,10 @@ def test_overlap_is_absorbed_and_a_gap_is_skipped() -> None:
 def test_only_the_highest_fencing_token_appends() -> None:
     fold = PartitionFold("sym-1")
     attempts = [
-        Claim("sym-1", "s", 1, "one", "i1"),
+        Claim("sym-1", stream="s", fencing_token=1, process="one", instance="i1"),
         append("s", 0, "a", token=1),
-        Claim("sym-1", "s", 2, "two", "i2"),
-        Claim("sym-1", "s", 2, "three", "i3"),
+        Claim("sym-1", stream="s", fencing_token=2, process="two", instance="i2"),
+        Claim("sym-1", stream="s", fencing_token=2, process="three", instance="i3"),
         append("s", 1, "x", token=1),
         append("s", 1, "y", token=3),
         append("s", 1, "z", tag="a"),
@@ -80,9 +87,9 @@ def test_a_run_that_is_absorbed_whole_leaves_no_empty_run() -> None:
 
 def test_only_the_appends_of_a_writer_after_its_fencing_are_fenced() -> None:
     attempts = [
-        Claim("sym-1", "s", 1, "one", "i1"),
+        Claim("sym-1", stream="s", fencing_token=1, process="one", instance="i1"),
         append("s", 0, "a", token=1),
-        Claim("sym-1", "s", 2, "two", "i2"),
+        Claim("sym-1", stream="s", fencing_token=2, process="two", instance="i2"),
         append("s", 1, "x", token=1),
         append("s", 0, "a", token=2),
         append("s", 1, "b", token=2),
@@ -104,7 +111,11 @@ def test_a_damaged_index_entry_is_never_decoded_to_another_state() -> None:
 
 def test_shared_stream_ignores_claims() -> None:
     fold = PartitionFold("sym-1")
-    attempts = Share("sym-1", "tape"), Claim("sym-1", "tape", 1, "one", "i1"), append("tape", 0, "a", tag="a")
+    attempts = (
+        Share("sym-1", "tape"),
+        Claim("sym-1", stream="tape", fencing_token=1, process="one", instance="i1"),
+        append("tape", 0, "a", tag="a"),
+    )
     assert fold_all(fold, *attempts, Difference("sym-1", "tape", 0)) == [(0, "tape", 0, 0, b"a")]
 
 
@@ -184,7 +195,12 @@ def test_fold_resumes_from_an_index_entry(before: list[Attempt], after: list[Att
 
 def test_message_format_is_stable() -> None:
     """Stored logs depend on these bytes. A change requires a new FORMAT."""
-    attempts = append("s", 1, "a", token=2), Claim("p", "s", 2, "g", "i"), Release("p", "s", 2), Share("p", "s")
+    attempts = (
+        append("s", 1, "a", token=2),
+        Claim("p", stream="s", fencing_token=2, process="g", instance="i"),
+        Release("p", "s", 2),
+        Share("p", "s"),
+    )
     assert [encode_attempt(attempt).hex() for attempt in attempts] == [
         "9701a573796d2d31a1730102c091920091c40161",
         "9602a170a17302a167a169",

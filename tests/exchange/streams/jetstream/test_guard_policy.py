@@ -208,7 +208,15 @@ def test_distant_leader_hands_over(cluster: Cluster) -> None:
 def test_slow_leader_does_not_hand_over_to_a_server_that_lags_behind_another(cluster: Cluster) -> None:
     cluster.n1.sync_s = 0.1
     cluster.run(9)
-    lagging = events.Bulletin("n2", cluster.now + 5, 0.002, False, False, lags_behind={"n3"}, slowness=None)
+    lagging = events.Bulletin(
+        server="n2",
+        sent_at=cluster.now + 5,
+        sync_s=0.002,
+        is_stalled=False,
+        hands_over=False,
+        lags_behind={"n3"},
+        slowness=None,
+    )
     cluster.step(cluster.n1, lagging)  # it is dated ahead, so that the next bulletins of n2 count as older copies
     assert cluster.run(1) == ["1 s: n1 hands over to n3"]
 

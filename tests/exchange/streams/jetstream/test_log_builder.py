@@ -6,6 +6,7 @@ from exchange.streams.api import ReadRun
 from exchange.streams.jetstream.fold import PartitionFold, decode_index_entry
 from exchange.streams.jetstream.log_builder import LogBuilder
 from exchange.streams.jetstream.messages import NatsLogEntry
+from tests.kit.records import read_run
 
 START = 20_000 * DAY_NS
 
@@ -17,11 +18,11 @@ def fold_messages(builder: LogBuilder) -> tuple[PartitionFold, list[ReadRun]]:
 
 def test_idle_months_a_lost_range_and_a_clock_that_was_set_back_are_kept() -> None:
     runs = [
-        ReadRun("tape", 0, 0, 1, START, [b"a", b"b"]),
-        ReadRun("tape", 2, 2, 2, START + 90 * DAY_NS, [b"c"]),
-        ReadRun("operator", 10**15, 0, 3, START + 91 * DAY_NS, [b"d"]),
-        ReadRun(venue_time.STREAM, 10**15 + 1, 0, 4, START + DAY_NS, [b"e"]),
-        ReadRun("tape", 10**15 + 2, 3, 5, START + 2 * DAY_NS, [b"f"]),
+        read_run("tape", [b"a", b"b"], event_time=1, sequencing_time=START),
+        read_run("tape", [b"c"], position=2, first=2, event_time=2, sequencing_time=START + 90 * DAY_NS),
+        read_run("operator", [b"d"], position=10**15, event_time=3, sequencing_time=START + 91 * DAY_NS),
+        read_run(venue_time.STREAM, [b"e"], position=10**15 + 1, event_time=4, sequencing_time=START + DAY_NS),
+        read_run("tape", [b"f"], position=10**15 + 2, first=3, event_time=5, sequencing_time=START + 2 * DAY_NS),
     ]
     builder = LogBuilder(PartitionFold("sym-1"))
     for run in runs:
@@ -33,7 +34,7 @@ def test_idle_months_a_lost_range_and_a_clock_that_was_set_back_are_kept() -> No
 
 def test_a_quiet_partition_follows_the_clock_after_the_move_and_its_tokens_are_free() -> None:
     builder = LogBuilder(PartitionFold("sym-1"))
-    builder.add_run(ReadRun("orders/A/A-1", 0, 0, 1, START, [b"a"]))
+    builder.add_run(read_run("orders/A/A-1", [b"a"], event_time=1, sequencing_time=START))
     builder.complete({"orders/A/A-1": 7}, START + 30 * DAY_NS)
     fold, _ = fold_messages(builder)
     fold.apply(NatsLogEntry(fold.sequence + 1, START + 31 * DAY_NS, 0, None))
@@ -44,6 +45,8 @@ def test_a_quiet_partition_follows_the_clock_after_the_move_and_its_tokens_are_f
 def test_a_long_log_gets_index_entries() -> None:
     builder = LogBuilder(PartitionFold("sym-1"))
     for position in range(2_500):
-        builder.add_run(ReadRun("tape", position, position, 1, START + position, [b"a"]))
+        builder.add_run(
+            read_run("tape", [b"a"], position=position, first=position, event_time=1, sequencing_time=START + position)
+        )
     entries = [decode_index_entry(message.data) for message in builder.take_messages() if message.is_index]
     assert [entry.end for entry in entries] == [1_000, 2_000]

@@ -101,7 +101,9 @@ async def write_messages(writer: LogWriter, stream: str, count: int) -> None:
     """Append one record with each message."""
     first = writer.fold.end_of(stream)
     runs = ((StreamPosition(at), [(LogTimeNs(7), [b"%d" % at])]) for at in range(first, first + count))
-    await writer.send(*(Append(writer.fold.partition, stream, at, 0, None, run) for at, run in runs))
+    await writer.send(
+        *(Append(writer.fold.partition, stream, first=at, fencing_token=0, tag=None, runs=run) for at, run in runs)
+    )
 
 
 async def write_days(writer: LogWriter, stream: str, days: int, is_active: Callable[[int], bool]) -> None:

@@ -127,11 +127,20 @@ async def test_fenced_record_is_not_read_in_place_of_a_removed_one(venue: Venue)
     await writer.append("tape", [b"0"])
     async with reading_client(venue.admin, "sym-1") as client:
         await client.read_stream("sym-1", "tape", StreamPosition(0))  # leaves a cursor that precedes the claim
-        await writer.send(Claim("sym-1", "tape", 1, "writer", "1"))
+        await writer.send(Claim("sym-1", stream="tape", fencing_token=1, process="writer", instance="1"))
         await venue.write_blocks("sym-1", "tape", 1)
         await venue.write_blocks("sym-1", "other", 1)
         await venue.retain()
-        await writer.send(Append("sym-1", "tape", StreamPosition(1), 0, None, [(LogTimeNs(1), [b"fenced"])]))
+        await writer.send(
+            Append(
+                "sym-1",
+                stream="tape",
+                first=StreamPosition(1),
+                fencing_token=0,
+                tag=None,
+                runs=[(LogTimeNs(1), [b"fenced"])],
+            )
+        )
         with pytest.raises(HistoryRemovedError):
             await client.read_stream("sym-1", "tape", StreamPosition(1))
 

@@ -137,7 +137,12 @@ async def test_indexer_reports_a_partition_without_reading_it_and_takes_over_whe
         await venue.retain()  # removes what follows the standby's own fold
         await until_equal(lambda: read_end(standby), writer.fold.end)
         indexed, runs = writer.fold.end, [(LogTimeNs(7), [b"order"])]
-        await writer.send(*(Append("sym-1", "later", StreamPosition(at), 0, None, runs) for at in range(1000)))
+        await writer.send(
+            *(
+                Append("sym-1", stream="later", first=StreamPosition(at), fencing_token=0, tag=None, runs=runs)
+                for at in range(1000)
+            )
+        )
         while (await writer.log.find_fold()).end == indexed:  # noqa: ASYNC110 - only the server knows
             await asyncio.sleep(POLL_S)
         await until_equal(lambda: standby.status().appended["sym-1"].get("later"), {"": 1000})

@@ -333,8 +333,12 @@ def test_mid_session_reset_with_invalid_option_ends_session(venue: Venue) -> Non
 def test_a_logon_on_a_live_session_is_rejected(venue: Venue) -> None:
     venue.log_on()
     reason = "LOGON_IN_SESSION: the session is already logged on"
-    assert venue.feed(from_client("A", 2, "98=0|108=20|")) == [MessageRejected(2, b"A", 99, None, reason)]
-    assert venue.feed(from_client("A", 3, "98=0|108=20|141=Y|")) == [MessageRejected(3, b"A", 99, None, reason)]
+    assert venue.feed(from_client("A", 2, "98=0|108=20|")) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"A", reason=99, tag=None, text=reason)
+    ]
+    assert venue.feed(from_client("A", 3, "98=0|108=20|141=Y|")) == [
+        MessageRejected(msg_seq_num=3, msg_type=b"A", reason=99, tag=None, text=reason)
+    ]
     assert venue.take() == [sent("3", number, f"45={number}|372=A|373=99|58={reason}|") for number in (2, 3)]
     assert venue.feed(from_client("A", 1, "43=Y|122=20260105-09:00:00|98=0|108=20|141=Y|")) == []
     assert (venue.take(), venue.numbers()) == ([], (4, 4))
@@ -348,7 +352,9 @@ def test_wrong_comp_id_is_rejected_and_ends_session(venue: Venue, header: str) -
     venue.log_on()
     bad = framed(f"35=0|{header}34=2|52=20260105-09:00:00|")
     reason = "COMP_ID_PROBLEM: SenderCompID(49) or TargetCompID(56) differs from the Logon"
-    assert venue.feed(bad + from_client("D", 3, ORDER)) == [MessageRejected(2, b"0", 9, None, reason)]
+    assert venue.feed(bad + from_client("D", 3, ORDER)) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"0", reason=9, tag=None, text=reason)
+    ]
     assert venue.take() == [
         sent("3", 2, f"45=2|372=0|373=9|58={reason}|"),
         sent("5", 3),
@@ -382,7 +388,7 @@ def test_sending_time_outside_skew_is_rejected_and_ends_session(venue: Venue, st
     reason = "SENDING_TIME_ACCURACY: SendingTime(52) is too far from the venue's clock, or before OrigSendingTime(122)"
     body = ORDER if msg_type == "D" else ""
     assert venue.feed(framed(f"35={msg_type}|49=CL1|56=XCHG|34=2|52={stamp}|{body}")) == [
-        MessageRejected(2, msg_type.encode(), 10, None, reason)
+        MessageRejected(msg_seq_num=2, msg_type=msg_type.encode(), reason=10, tag=None, text=reason)
     ]
     assert venue.take() == [
         sent("3", 2, f"45=2|372={msg_type}|373=10|58={reason}|"),
@@ -399,10 +405,12 @@ def test_malformed_timestamp_is_rejected_without_logout(venue: Venue, stamp: str
     reason = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag %d is %s; expected %s)"
     detail = stamp, "YYYYMMDD-HH:MM:SS[.sss]"
     assert venue.feed(framed(f"35=D|49=CL1|56=XCHG|34=2|52={stamp}|{ORDER}")) == [
-        MessageRejected(2, b"D", 6, b"52", reason % (52, *detail))
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=6, tag=b"52", text=reason % (52, *detail))
     ]
     body = ORDER.replace("60=20260105-09:00:00", f"60={stamp}")
-    assert venue.feed(from_client("D", 3, body)) == [MessageRejected(3, b"D", 6, b"60", reason % (60, *detail))]
+    assert venue.feed(from_client("D", 3, body)) == [
+        MessageRejected(msg_seq_num=3, msg_type=b"D", reason=6, tag=b"60", text=reason % (60, *detail))
+    ]
     assert venue.take() == [
         sent("3", 2, f"45=2|371=52|372=D|373=6|58={reason % (52, *detail)}|"),
         sent("3", 3, f"45=3|371=60|372=D|373=6|58={reason % (60, *detail)}|"),
@@ -425,7 +433,7 @@ def test_reject_names_missing_required_tag(venue: Venue, msg_type: str, body: st
     body = "".join(field + "|" for field in body.split("|")[:-1] if not field.startswith(tag + "="))
     reason = "REQUIRED_TAG_MISSING: a required tag is missing"
     assert venue.feed(from_client(msg_type, 2, body)) == [
-        MessageRejected(2, msg_type.encode(), 1, tag.encode(), reason)
+        MessageRejected(msg_seq_num=2, msg_type=msg_type.encode(), reason=1, tag=tag.encode(), text=reason)
     ]
     assert venue.take() == [sent("3", 2, f"45=2|371={tag}|372={msg_type}|373=1|58={reason}|")]
     assert (venue.numbers(), venue.session.close_expected) == ((3, 3), False)
@@ -437,7 +445,13 @@ def test_reject_names_missing_header_tag(venue: Venue, tag: str) -> None:
     header = "35=D|49=CL1|56=XCHG|34=2|52=20260105-09:00:00|"
     header = "".join(field + "|" for field in header.split("|")[:-1] if not field.startswith(tag + "="))
     assert venue.feed(framed(header + ORDER)) == [
-        MessageRejected(2, b"D", 1, tag.encode(), "REQUIRED_TAG_MISSING: a required tag is missing")
+        MessageRejected(
+            msg_seq_num=2,
+            msg_type=b"D",
+            reason=1,
+            tag=tag.encode(),
+            text="REQUIRED_TAG_MISSING: a required tag is missing",
+        )
     ]
     assert venue.numbers() == (3, 3)
 
@@ -484,7 +498,7 @@ def test_invalid_order_gets_one_reject_and_consumes_its_seq_num(
 ) -> None:
     venue.log_on()
     assert venue.feed(from_client("D", 2, body) + from_client("D", 3, ORDER)) == [
-        MessageRejected(2, b"D", reason, tag.encode(), text),
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=reason, tag=tag.encode(), text=text),
         order(3),
     ]
     assert venue.take() == [sent("3", 2, f"45=2|371={tag}|372=D|373={reason}|58={text}|")]
@@ -544,7 +558,7 @@ def test_known_types_get_a_business_reject_and_unknown_ones_a_reject(venue: Venu
     following, invalid = len(unsupported) + 2, "INVALID_MSG_TYPE: no such MsgType(35) in this FIX version"
     for number, msg_type in enumerate(["Z9", "x1", "ZZZZZZZZZ", "\xe9"], following):
         assert venue.feed(from_client(msg_type, number)) == [
-            MessageRejected(number, msg_type.encode("latin-1"), 11, None, invalid)
+            MessageRejected(msg_seq_num=number, msg_type=msg_type.encode("latin-1"), reason=11, tag=None, text=invalid)
         ]
     assert venue.take() == [
         sent("3", following, f"45={following}|372=Z9|373=11|58={invalid}|"),
@@ -557,7 +571,7 @@ def test_known_types_get_a_business_reject_and_unknown_ones_a_reject(venue: Venu
 def test_an_empty_msg_type_is_a_tag_without_value(venue: Venue) -> None:
     venue.log_on()
     assert venue.feed(from_client("", 2)) == [
-        MessageRejected(2, b"", 4, b"35", "TAG_WITHOUT_VALUE: a tag has no value")
+        MessageRejected(msg_seq_num=2, msg_type=b"", reason=4, tag=b"35", text="TAG_WITHOUT_VALUE: a tag has no value")
     ]
     assert venue.take() == [sent("3", 2, "45=2|371=35|373=4|58=TAG_WITHOUT_VALUE: a tag has no value|")]
 
@@ -604,15 +618,19 @@ def test_poss_dup_requires_valid_orig_sending_time(venue: Venue) -> None:
     malformed = "INCORRECT_DATA_FORMAT: incorrect data format for value"
     malformed += " (tag 122 is x; expected YYYYMMDD-HH:MM:SS[.sss])"
     later = "SENDING_TIME_ACCURACY: SendingTime(52) is too far from the venue's clock, or before OrigSendingTime(122)"
-    assert venue.feed(from_client("D", 2, "43=Y|" + ORDER)) == [MessageRejected(2, b"D", 1, b"122", missing)]
-    assert venue.feed(from_client("D", 2, "43=Y|122=x|" + ORDER)) == [MessageRejected(2, b"D", 6, b"122", malformed)]
+    assert venue.feed(from_client("D", 2, "43=Y|" + ORDER)) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=1, tag=b"122", text=missing)
+    ]
+    assert venue.feed(from_client("D", 2, "43=Y|122=x|" + ORDER)) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=6, tag=b"122", text=malformed)
+    ]
     assert venue.take() == [
         sent("3", 2, f"45=2|371=122|372=D|373=1|58={missing}|"),
         sent("3", 3, f"45=2|371=122|372=D|373=6|58={malformed}|"),
     ]
     assert not venue.session.close_expected
     assert venue.feed(from_client("D", 2, "43=Y|122=20260105-09:00:01|" + ORDER)) == [
-        MessageRejected(2, b"D", 10, None, later)
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=10, tag=None, text=later)
     ]
     assert venue.take() == [
         sent("3", 4, f"45=2|372=D|373=10|58={later}|"),
@@ -627,7 +645,9 @@ def test_poss_dup_with_new_seq_num_is_processed(venue: Venue) -> None:
     assert venue.feed(from_client("D", 2, body)) == [order(2, body)]
     assert venue.feed(from_client("D", 3, "43=N|" + ORDER)) == [order(3, "43=N|" + ORDER)]
     wrong = "VALUE_INCORRECT: value is incorrect for this tag (neither Y nor N)"
-    assert venue.feed(from_client("D", 4, "43=X|" + ORDER)) == [MessageRejected(4, b"D", 5, b"43", wrong)]
+    assert venue.feed(from_client("D", 4, "43=X|" + ORDER)) == [
+        MessageRejected(msg_seq_num=4, msg_type=b"D", reason=5, tag=b"43", text=wrong)
+    ]
 
 
 def test_resend_header_tags_may_follow_the_body(venue: Venue) -> None:
@@ -648,7 +668,9 @@ def test_sequence_resets_with_low_seq_nums(venue: Venue) -> None:
     assert venue.feed(from_client("4", 1, "123=N|36=50|")) == []
     assert (venue.take(), venue.numbers()) == ([], (50, 2))
     lower = "VALUE_INCORRECT: value is incorrect for this tag (30 is below the expected 50)"
-    assert venue.feed(from_client("4", 50, "36=30|")) == [MessageRejected(50, b"4", 5, None, lower)]
+    assert venue.feed(from_client("4", 50, "36=30|")) == [
+        MessageRejected(msg_seq_num=50, msg_type=b"4", reason=5, tag=None, text=lower)
+    ]
     assert venue.take() == [sent("3", 2, f"45=50|372=4|373=5|58={lower}|")]
     assert venue.numbers() == (50, 3)
     assert venue.feed(from_client("4", 12, "123=Y|36=18|")) == []
@@ -685,7 +707,9 @@ def test_invalid_sequence_reset_is_rejected(
     venue: Venue, body: str, reason: int, tag: str, text: str, next_in: int
 ) -> None:
     venue.log_on()
-    assert venue.feed(from_client("4", 2, body)) == [MessageRejected(2, b"4", reason, tag.encode(), text)]
+    assert venue.feed(from_client("4", 2, body)) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"4", reason=reason, tag=tag.encode(), text=text)
+    ]
     assert venue.take() == [sent("3", 2, f"45=2|371={tag}|372=4|373={reason}|58={text}|")]
     assert venue.numbers() == (next_in, 3)
 
@@ -695,14 +719,18 @@ def test_reset_mode_is_rejected_unless_enabled() -> None:
     venue.session = create_session(b"XCHG", b"CL1", ORDER_ENTRY, allow_sequence_reset=False)
     venue.log_on()
     content = "RESET_NOT_ALLOWED: SequenceReset-Reset is not enabled for this session"
-    assert venue.feed(from_client("4", 2, "36=50|")) == [MessageRejected(2, b"4", 99, None, content)]
+    assert venue.feed(from_client("4", 2, "36=50|")) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"4", reason=99, tag=None, text=content)
+    ]
     assert (venue.take(), venue.numbers()) == ([sent("3", 2, f"45=2|372=4|373=99|58={content}|")], (2, 3))
 
 
 def test_unsupported_appl_ver_id_is_rejected(venue: Venue) -> None:
     venue.log_on()
     content = "UNSUPPORTED_APPL_VERSION: unsupported ApplVerID(1128) (allowed: 9)"
-    assert venue.feed(from_client("D", 2, "1128=8|" + ORDER)) == [MessageRejected(2, b"D", 18, b"1128", content)]
+    assert venue.feed(from_client("D", 2, "1128=8|" + ORDER)) == [
+        MessageRejected(msg_seq_num=2, msg_type=b"D", reason=18, tag=b"1128", text=content)
+    ]
 
 
 def test_logon_with_clock_skew_gets_logout(venue: Venue) -> None:

@@ -261,15 +261,25 @@ def test_resend_covers_each_valid_range_in_order(venue: Venue) -> None:
     assert not venue.session.resending
 
     above = "VALUE_INCORRECT: value is incorrect for this tag (6 is not between 1 and the last MsgSeqNum sent, 5)"
-    assert venue.feed(from_client("2", 7, "7=6|16=0|", 10), 10) == [MessageRejected(7, b"2", 5, b"7", above)]
+    assert venue.feed(from_client("2", 7, "7=6|16=0|", 10), 10) == [
+        MessageRejected(msg_seq_num=7, msg_type=b"2", reason=5, tag=b"7", text=above)
+    ]
     below = "VALUE_INCORRECT: value is incorrect for this tag (below BeginSeqNo(7))"
-    assert venue.feed(from_client("2", 8, "7=4|16=2|", 10), 10) == [MessageRejected(8, b"2", 5, b"16", below)]
+    assert venue.feed(from_client("2", 8, "7=4|16=2|", 10), 10) == [
+        MessageRejected(msg_seq_num=8, msg_type=b"2", reason=5, tag=b"16", text=below)
+    ]
     bad_begin = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 7 is x; expected SEQNUM)"
     bad_end = "INCORRECT_DATA_FORMAT: incorrect data format for value (tag 16 is -1; expected SEQNUM)"
     zero = "VALUE_INCORRECT: value is incorrect for this tag (0 is not between 1 and the last MsgSeqNum sent, 7)"
-    assert venue.feed(from_client("2", 9, "7=0|16=0|", 10), 10) == [MessageRejected(9, b"2", 5, b"7", zero)]
-    assert venue.feed(from_client("2", 10, "7=x|16=0|", 10), 10) == [MessageRejected(10, b"2", 6, b"7", bad_begin)]
-    assert venue.feed(from_client("2", 11, "7=1|16=-1|", 10), 10) == [MessageRejected(11, b"2", 6, b"16", bad_end)]
+    assert venue.feed(from_client("2", 9, "7=0|16=0|", 10), 10) == [
+        MessageRejected(msg_seq_num=9, msg_type=b"2", reason=5, tag=b"7", text=zero)
+    ]
+    assert venue.feed(from_client("2", 10, "7=x|16=0|", 10), 10) == [
+        MessageRejected(msg_seq_num=10, msg_type=b"2", reason=6, tag=b"7", text=bad_begin)
+    ]
+    assert venue.feed(from_client("2", 11, "7=1|16=-1|", 10), 10) == [
+        MessageRejected(msg_seq_num=11, msg_type=b"2", reason=6, tag=b"16", text=bad_end)
+    ]
     assert venue.take() == [
         sent("3", 6, f"45=7|371=7|372=2|373=5|58={above}|", 10),
         sent("3", 7, f"45=8|371=16|372=2|373=5|58={below}|", 10),
@@ -457,7 +467,11 @@ def test_queued_messages_are_rejected_in_sequence(venue: Venue) -> None:
     assert venue.feed(from_client("D", 3, ORDER + "38=7|") + from_client("1", 4, "112=x|")) == []
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
     events = venue.feed(from_client("4", 2, "43=Y|123=Y|36=3|"))
-    assert events == [MessageRejected(3, b"D", 13, b"38", "TAG_REPEATED: a tag appears more than once")]
+    assert events == [
+        MessageRejected(
+            msg_seq_num=3, msg_type=b"D", reason=13, tag=b"38", text="TAG_REPEATED: a tag appears more than once"
+        )
+    ]
     assert venue.take() == [
         sent("3", 3, "45=3|371=38|372=D|373=13|58=TAG_REPEATED: a tag appears more than once|"),
         sent("0", 4, "112=x|"),
@@ -470,7 +484,9 @@ def test_invalid_queued_resend_request_is_rejected_in_sequence(venue: Venue) -> 
     assert venue.feed(from_client("2", 3, "7=1|")) == []
     assert venue.take() == [sent("2", 2, "7=2|16=0|")]
     assert venue.feed(from_client("0", 2)) == [
-        MessageRejected(3, b"2", 1, b"16", "REQUIRED_TAG_MISSING: a required tag is missing")
+        MessageRejected(
+            msg_seq_num=3, msg_type=b"2", reason=1, tag=b"16", text="REQUIRED_TAG_MISSING: a required tag is missing"
+        )
     ]
 
 

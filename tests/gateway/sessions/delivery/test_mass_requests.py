@@ -8,10 +8,10 @@ from msgspec.structs import asdict
 
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import (
-    MassCancel,
     MassRequest,
     MassScope,
     MassStatusRequest,
+    Side,
     decode_order_stream,
     is_request,
 )
@@ -28,15 +28,17 @@ from tests.gateway.messages.mass_answers import (
     REJECTED,
     REJECTED_IN_ONE,
 )
-from tests.kit.records import amend
+from tests.kit.records import amend, mass_cancel, mass_status_request
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import NINE_O_CLOCK, text
 
 SECOND = 1_000_000_000
 TIME = "60=20260105-09:00:00|"
 TARGETS = ("sym-1", "sym-2")
-CANCEL = MassCancel(1, 9, b"", "MC1", 7, None, None, False, TARGETS)
-STATUS = MassStatusRequest(1, 9, b"", "MS1", 1, "ABC", 2, False, TARGETS)
+CANCEL = mass_cancel("MC1", targets=TARGETS, msg_seq_num=9)
+STATUS = mass_status_request(
+    "MS1", scope=MassScope.SYMBOL, symbol="ABC", side=Side.SELL, targets=TARGETS, msg_seq_num=9
+)
 
 
 def echoed(request: MassStatusRequest) -> dict[str, Any]:
@@ -46,12 +48,28 @@ def echoed(request: MassStatusRequest) -> dict[str, Any]:
 
 def canceled(cause: int, orders: int, **others: Any) -> MassCanceled:
     """Return a partition's response to CANCEL."""
-    return MassCanceled(cause, orders, NINE_O_CLOCK + cause, "ACME", "CL1", orders=orders, **asdict(CANCEL) | others)
+    return MassCanceled(
+        cause,
+        ordinal=orders,
+        transact_time=NINE_O_CLOCK + cause,
+        participant="ACME",
+        session="CL1",
+        orders=orders,
+        **asdict(CANCEL) | others,
+    )
 
 
 def status_reported(cause: int, orders: int, **others: Any) -> MassStatusReported:
     """Return a partition's response to STATUS."""
-    return MassStatusReported(cause, orders, NINE_O_CLOCK, "ACME", "CL1", orders=orders, **echoed(STATUS) | others)
+    return MassStatusReported(
+        cause,
+        ordinal=orders,
+        transact_time=NINE_O_CLOCK,
+        participant="ACME",
+        session="CL1",
+        orders=orders,
+        **echoed(STATUS) | others,
+    )
 
 
 def saved_requests(requests: MassRequests) -> list[MassRequest]:
@@ -148,7 +166,7 @@ def test_response_for_another_session_is_ignored() -> None:
     assert requests.state() == b""
 
 
-AT_LOGON = MassStatusRequest(1, 9, b"", "LOGON-2", MassScope.AT_LOGON, None, None, False, TARGETS)
+AT_LOGON = mass_status_request("LOGON-2", scope=MassScope.AT_LOGON, targets=TARGETS, msg_seq_num=9)
 SINCE_LOGON = "37=NONE|17=0|150=I|39=8|584=LOGON-2|911=3|912=Y|55=[N/A]|54=7|151=0|14=0|6=0|"
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from exchange.hosting import status_client
 from exchange.records.codec import encode
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.operator_commands import KillScope
 from ordinal.admin import idempotency
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.attribution import Attribution
@@ -26,6 +26,7 @@ from ordinal.errors import CheckFailedError, UnreachableError
 from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin
+from tests.kit.records import kill_switch_set
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for
 
@@ -56,7 +57,7 @@ async def test_unconfirmed_partition_fails_the_command(venue: RunningVenue, monk
     deployment = resolve_deployment(load_venue(venue.config), venue.data)
     with venue.paused("sequencer-2"), monkeypatch.context() as patch, pytest.raises(CheckFailedError) as raised:
         patch.setattr(peers, "TIMEOUT_S", 3.0)
-        await run_emergency_command(deployment, KillSwitchSet(KillScope.PARTICIPANT, "BOLT", True, "ana", ""))
+        await run_emergency_command(deployment, kill_switch_set(KillScope.PARTICIPANT, "BOLT", who="ana"))
     heading, confirmed, stalled, pending, name, _ = raised.value.lines
     assert heading == "kill switch of participant BOLT NOT CONFIRMED in sym-2; repeat the command"
     assert re.fullmatch(r"  sym-1 position \d+: active, canceled orders: 0", confirmed)
@@ -73,7 +74,7 @@ async def test_silent_venue_is_not_called_stopped(venue: RunningVenue, monkeypat
     monkeypatch.setattr(status_client, "TIMEOUT_S", 0.1)
     with venue.paused("sequencer", "sequencer-2"):
         with pytest.raises(UnreachableError) as raised:
-            await run_emergency_command(deployment, KillSwitchSet(KillScope.VENUE, "", True, "ana", ""))
+            await run_emergency_command(deployment, kill_switch_set(KillScope.VENUE, who="ana"))
         with pytest.raises(UnreachableError, match=": no sequencer responds; repeat this once the venue runs"):
             await accept_clock(deployment.venue, venue.data, Attribution("ana", ""))
     assert raised.value.lines[0] == "kill switch of the venue NOT CONFIRMED in sym-1, sym-2; repeat the command"
@@ -145,7 +146,7 @@ async def test_switch_reaches_a_partition_that_is_added_later(tmp_path: Path) ->
         # A switch that is set on one stream and lifted on another must not be copied.
         async with operator_peer(load_venue(config), venue.data) as peer:
             await peer.open("sym-1", "operator")
-            await peer.publish("sym-1", "operator", [encode(KillSwitchSet(KillScope.VENUE, "", True, "ana", ""))])
+            await peer.publish("sym-1", "operator", [encode(kill_switch_set(KillScope.VENUE, who="ana"))])
         assert admin(venue, "unkill", "venue")[0] == 0
         await kill_acme(venue)
     add_sym_3(config)

@@ -208,7 +208,7 @@ async def test_bust_counts_collateral_and_holds_but_not_open_orders(desk: Desk) 
     trade_id = await trade(seller, buyer, rain, 100, "0.40")
     await trade(buyer, third, rain, 100, "0.50")
     await desk.withdraw(buyer, "1")
-    await desk.ledger.submit(PlaceHold(buyer.name, buyer.name, third.name, "2", "USD"))
+    await desk.ledger.submit(PlaceHold(buyer.name, source=buyer.name, target=third.name, amount="2", asset="USD"))
     await buyer.buy(rain, 100, "0.10")
     # The buyer has 47 and gets 40 back, but is then short, which locks 100. The seller's collateral is released.
     assert await refuse(desk.admin.bust(trade_id)) == f"this would overdraw {buyer.name} by 13.00 USD"
@@ -259,7 +259,7 @@ async def test_close_outs_never_sell_more_than_the_member_has(
     assert await find_refusal(desk.admin.close_out(name, CloseOutOrder(symbol=coin, price="0"))) == (
         "invalid_request", """price: '0' is not allowed; pass a positive decimal number, such as "10" or "0.85\"""",
     )  # fmt: skip
-    await desk.ledger.submit(PlaceHold(name, name, buyer.name, "2", coin))
+    await desk.ledger.submit(PlaceHold(name, source=name, target=buyer.name, amount="2", asset=coin))
     deposit = await desk.ledger.submit(Deposit(name, "500", "USD"))
     await desk.withdraw(debtor, "500")
     venue.output("ledger", "reverse", str(deposit.transaction), "--force")

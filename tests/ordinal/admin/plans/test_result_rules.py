@@ -137,7 +137,7 @@ def test_result_that_fell_due_during_an_unrecorded_hold_gets_a_new_delay() -> No
     ],
 )
 def test_members_are_told_of_a_change_of_an_announced_result(price: str, due_s: int, headline: str, text: str) -> None:
-    record = ResultAnnounced("RAIN", price, at(due_s), "bo", "private")
+    record = ResultAnnounced("RAIN", price, settles_at=at(due_s), who="bo", why="private")
     rain, upgrading = Contract(), Contract(Rules.RELEASE_1_1)
     assert [*write_notices(rain.state, record)] == []
     rain.announce(30)

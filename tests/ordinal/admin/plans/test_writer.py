@@ -15,8 +15,6 @@ from msgspec import structs
 
 from exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
 from exchange.records.codec import encode
-from exchange.records.platform.decoder_commands import DecoderActivated
-from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading import news
 from exchange.records.trading.entities import Instrument, Participant, Session, Token
 from exchange.records.trading.reference_data import (
@@ -52,6 +50,7 @@ from ordinal.http.tokens import hash_token
 from tests.kit.configs import PASSWORD_HASH, demo_venue
 from tests.kit.local_streams import address, sequencer
 from tests.kit.nats_cluster import NatsCluster
+from tests.kit.records import decoder_activated, records_lost
 
 VENUE = demo_venue()
 
@@ -183,7 +182,11 @@ async def activate(peer: OperatorPeer, matcher_version: str | None = None) -> No
     for kind, partition in VENUE.decoder_pairs:
         installed = VENUE.decoders[kind].factory(partition).version
         version = matcher_version if matcher_version and kind == "matcher" else installed
-        await peer.publish("command", "operator", [encode(DecoderActivated(kind, partition, 0, version, "", "", ""))])
+        await peer.publish(
+            "command",
+            "operator",
+            [encode(decoder_activated(kind, partition=partition, position=0, version=version, who=""))],
+        )
 
 
 async def test_new_venue_has_the_latest_rules_before_anything_else(
@@ -347,7 +350,7 @@ async def test_listing_that_a_start_completes_after_a_loss_is_halted(
             await writer.claim(peer)
             await writer.commit(peer, (await writer.plan(onboarding("LATE"))).records)
             await peer.open("sym-2", "operator")
-            await peer.publish("sym-2", "operator", [encode(RecordsLost("ada", "it burnt", 0, 0, 0))])
+            await peer.publish("sym-2", "operator", [encode(records_lost())])
         await publish_reference_data(VENUE, tmp_path)
         async with operator_peer(VENUE, tmp_path) as peer:
             listings = (await writer.folds["sym-2"].update(peer)).instruments

@@ -7,18 +7,20 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.trading.clock import MatcherHeartbeat
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import CommandRejected
 from exchange.streams.api import HistoryRemovedError, PartitionState, ReadRun, StreamBatch
 from ordinal.admin.queries.outcomes import find_outcomes
 from ordinal.admin.queries.trade_lookup import find_trade
+from tests.kit.records import bust_trade, read_run
 
 END = 10**12
 
 
 def encode_reject(cause: int) -> bytes:
-    return encode(CommandRejected(cause, 0, 0, RejectReason.UNKNOWN_PARTICIPANT, "X"))
+    return encode(
+        CommandRejected(cause, ordinal=0, transact_time=0, reject_reason=RejectReason.UNKNOWN_PARTICIPANT, detail="X")
+    )
 
 
 class LongTape:
@@ -27,7 +29,7 @@ class LongTape:
     reads = 0
 
     async def fetch_state(self, partition: str, streams: tuple[str, ...]) -> PartitionState:
-        return PartitionState(1, END, END, {"tape": END // 2}, {})
+        return PartitionState(epoch=1, end=END, settled=END, stream_ends={"tape": END // 2}, settled_stream_ends={})
 
     async def read_batch(self, partition: str, stream: str, first: int, max_records: int) -> StreamBatch:
         self.reads += 1
@@ -39,13 +41,13 @@ class LongTape:
 @pytest.mark.parametrize(("cause", "most_reads"), [(END + 5, 0), (END - 1_000, 12), (END // 2 + 2, 41)])
 async def test_search_for_a_trade_depends_only_on_its_age(cause: int, most_reads: int) -> None:
     tape = LongTape()
-    assert await find_trade(tape, "sym-1", AmendTrade(cause, 1, None, "0", "ada", "")) is None
+    assert await find_trade(tape, "sym-1", bust_trade(cause, who="ada")) is None
     assert tape.reads <= most_reads
 
 
 async def test_removed_trade_is_not_taken_for_one_that_never_existed() -> None:
     with pytest.raises(HistoryRemovedError):
-        await find_trade(LongTape(), "sym-1", AmendTrade(10, 1, None, "0", "ada", ""))
+        await find_trade(LongTape(), "sym-1", bust_trade(10, who="ada"))
 
 
 @pytest.mark.parametrize(
@@ -65,7 +67,7 @@ def test_outcome_of_a_command(following: list[tuple[str, bytes] | None], outcome
         for position, record in enumerate(following, 7):
             if record is None:
                 raise HistoryRemovedError("removed")
-            yield ReadRun(record[0], position, 7, 0, 0, [record[1]])
+            yield read_run(record[0], [record[1]], position=position, first=7)
 
     log = SimpleNamespace(runs=read_runs, partitions={"sym-1": SimpleNamespace(end=END)})
     assert find_outcomes(log, "sym-1", [5]) == {5: outcome}

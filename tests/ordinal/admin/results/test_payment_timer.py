@@ -9,11 +9,12 @@ import pytest
 from exchange.hosting.polling import PollResult
 from exchange.records.trading.reference_data import InstrumentDelisted, RefdataRecord, ResultAnnounced
 from exchange.runtime.times import SECOND_NS
-from exchange.telemetry.status import KillSwitchStatus, TradingStatus
+from exchange.telemetry.status import KillSwitchStatus
 from ordinal.admin import service
 from ordinal.admin.plans.result_rules import plan_due_results
 from ordinal.config.deployment import Deployment
 from tests.kit.configs import demo_venue
+from tests.kit.records import trading_status
 from tests.ordinal.monitor.demo_status import round_at
 from tests.ordinal.web.applications import create_monitor
 
@@ -59,9 +60,11 @@ async def test_kill_switch_of_a_stopped_matcher_holds_payments_only_if_no_matche
 ) -> None:
     for second in range(1, 41):
         polled = round_at(second)
-        polled["matcher-b"].status.kill_switches = [KillSwitchStatus("venue", "", "sym-1", "ana", "")]
+        polled["matcher-b"].status.kill_switches = [
+            KillSwitchStatus("venue", name="", partition="sym-1", who="ana", why="")
+        ]
         if other_works:
-            polled["matcher-a"].status.decoders[0].trading = TradingStatus(1, 0, {}, {}, {}, {})
+            polled["matcher-a"].status.decoders[0].trading = trading_status(tape_end=1)
         else:
             polled["matcher-a"] = PollResult(None, "is not running", None)
         await timer.observe(second, polled)

@@ -18,7 +18,11 @@ def test_work_is_independent_of_history(database):
     consumer = TradeConsumer(Books(database, "shared-exec-ids", pairing="trade_id").config)
 
     def process(connection, *frames):
-        consumer.process(connection, [LogRow(1, 1, 1, "8", NOW, frame) for frame in frames], NOW)
+        consumer.process(
+            connection,
+            [LogRow(position=1, epoch=1, msg_seq_num=1, msg_type="8", received_at=NOW, raw=frame) for frame in frames],
+            NOW,
+        )
 
     def measure(connection, numbers):
         """Return SQLite's instructions or PostgreSQL's rows read for one of each operation, after more history."""

@@ -1,7 +1,6 @@
 """Ordinal's own busts and corrections are booked once, from live reports and from a trade replay."""
 
 import pytest
-from msgspec.structs import astuple
 
 from exchange.records.trading.fees import Fee
 from exchange.records.trading.order_entry import OrdStatus
@@ -11,13 +10,29 @@ from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.execution_report import render
 from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.records import amend
-from tests.kit.reports import FILL, TIME
+from tests.kit.reports import FILL, TIME, order_of
 from tests.ordinal.dropcopy.booking.books import Books
 
 CORRECTION = FillAmended(
-    70, 0, TIME + 10**9, *astuple(FILL)[3:10], 2, 6, 1_800, 57, 2, TIME, 57, 1, 989, 3, 900, 2, FILL.liquidity,
-    OrdStatus.PARTLY_FILLED,
-)  # fmt: skip
+    cause=70,
+    ordinal=0,
+    transact_time=TIME + 10**9,
+    **order_of(FILL),
+    cum_qty=2,
+    leaves_qty=6,
+    notional=1_800,
+    trade_cause=57,
+    trade_number=2,
+    trade_time=TIME,
+    ref_cause=57,
+    ref_ordinal=1,
+    old_price=989,
+    old_quantity=3,
+    price=900,
+    quantity=2,
+    liquidity=FILL.liquidity,
+    ord_status=OrdStatus.PARTLY_FILLED,
+)
 BUST = amend(
     CORRECTION, cause=80, transact_time=TIME + 2 * 10**9, cum_qty=0, notional=0, ref_cause=70, ref_ordinal=0,
     old_quantity=2, quantity=0, ord_status=OrdStatus.NEW,

@@ -9,7 +9,9 @@ from ordinal.dropcopy.errors import InvalidInputError
 from tests.ordinal.dropcopy.booking.books import Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 
-SETTLED = b"35=%b\x01%b" % settlement_news("sym-1", ContractSettled(90, 3, NOW + 10**9, "ALFA", (125, 2)))
+SETTLED = b"35=%b\x01%b" % settlement_news(
+    "sym-1", ContractSettled(cause=90, ordinal=3, transact_time=NOW + 10**9, symbol="ALFA", price=(125, 2))
+)
 TRADES = fill("E1", 100, "0.40", "1=A"), fill("E2", -30, "0.50", "1=A"), fill("E3", -10, "0.25", "1=B")
 CLOSED = ["A ALFA 0 0 62.5 0", "B ALFA 0 0 -10 0"]
 HEADER = "exec_id,transact_time,account,symbol,side,quantity,price,action\n"

@@ -58,7 +58,11 @@ def test_missing_rows_stop_the_consumer_until_restored_or_accepted(database):
     sql(database, "DELETE FROM dropcopy_log WHERE position IN (2, 3, 4, 6)")
     assert drain(database, copier) == drain(database, copier) == (1, "MISSING_LOG_ROW")
     with database.write() as connection:
-        insert_rows(connection, dropcopy_log, [LogRow(2, 1, 2, "8", NOW, b"a")])
+        insert_rows(
+            connection,
+            dropcopy_log,
+            [LogRow(position=2, epoch=1, msg_seq_num=2, msg_type="8", received_at=NOW, raw=b"a")],
+        )
     with pytest.raises(IngestionError, match="have been restored"):
         accept_stop(database, 2, "ann", "lost", NOW)
     assert drain(database, copier) == (2, "MISSING_LOG_ROW")

@@ -21,10 +21,9 @@ from exchange.partitioners.user_partitioner import UserPartitioner
 from exchange.record_text import describe_payload, payload_text
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
-from exchange.records.platform.decoder_commands import DecoderActivated
 from exchange.records.positions import End, StreamPosition
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import decode_tape
 from exchange.streams.api import LogError
 from exchange.streams.retention import REMOVE
@@ -38,13 +37,11 @@ from tests.kit.decoders import rederive
 from tests.kit.local_streams import open_log
 from tests.kit.logs import Writes, write_log
 from tests.kit.program import ordinal
-from tests.kit.records import SYM_1_REFDATA, amend, new_order
+from tests.kit.records import SYM_1_REFDATA, amend, decoder_activated, new_order
 
 
 def order(number: int, side: Side, quantity: int) -> bytes:
-    return encode(
-        new_order(1, number, f"C{number}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, quantity, 1050)
-    )
+    return encode(new_order(f"C{number}", side, quantity=quantity, price=1050, msg_seq_num=number))
 
 
 REFDATA = [encode(entry) for entry in SYM_1_REFDATA]
@@ -265,7 +262,17 @@ async def write_checkpoint(directory: Path, end: int, state_end: int | None = No
     pieces = [piece for name, _, data, _ in encoded for piece in split_into_records(name, data or b"")]
     outputs = [OutputEnd("sym-1", "tape", tape_end, 0)]
     checkpoint = Checkpoint(
-        "matcher", "sym-1", "a", Matcher.version, "", end, outputs, 0, len(parts), 1, digest_of(parts)
+        "matcher",
+        partition="sym-1",
+        tag="a",
+        version=Matcher.version,
+        source_digest="",
+        input_end=end,
+        outputs=outputs,
+        first_part_position=0,
+        contents_position=len(parts),
+        contents_pieces=1,
+        digest=digest_of(parts),
     )
     await write_log(
         directory,
@@ -313,7 +320,7 @@ async def test_difference_precedes_a_crash_later_in_the_run(tmp_path: Path, monk
 
 
 async def activate_matcher(directory: Path, *versions: str) -> None:
-    activations = [encode(DecoderActivated("matcher", "sym-1", 0, version, "", "ana", "")) for version in versions]
+    activations = [encode(decoder_activated("matcher", position=0, version=version)) for version in versions]
     await write_log(directory, [("command", "operator", None, activations)])
 
 
@@ -329,7 +336,9 @@ async def write_upgrade(directory: Path, *answered: int) -> None:
     await write_log(directory, [("sym-1", "tape", "a", [tape[index] for index in answered])])
     await write_checkpoint(directory, 11, tape_end=1)
     ranges = ((0, "0"), (11, Matcher.version))
-    versions = [encode(DecoderActivated("matcher", "sym-1", *entry, "", "ana", "")) for entry in ranges]
+    versions = [
+        encode(decoder_activated("matcher", position=position, version=version)) for position, version in ranges
+    ]
     await write_log(directory, [("command", "operator", None, versions)])
 
 
@@ -351,7 +360,9 @@ async def test_staged_change_of_version_does_not_bring_in_a_state(tmp_path: Path
     await sequence_three_orders(tmp_path)
     await write_checkpoint(tmp_path, end, state_end=10, tape_end=2 if end else 0)
     ranges = ((0, Matcher.version), (11, "0"), (11, Matcher.version))
-    versions = [encode(DecoderActivated("matcher", "sym-1", *entry, "", "ana", "")) for entry in ranges]
+    versions = [
+        encode(decoder_activated("matcher", position=position, version=version)) for position, version in ranges
+    ]
     await write_log(tmp_path, [("command", "operator", None, versions)])
     assert "checkpoints/matcher/sym-1/a[0] differs from sym-1" in difference(tmp_path)[0]
 

@@ -12,7 +12,6 @@ from exchange.ledger.transactor.transactor import Transactor
 from exchange.records.codec import encode
 from exchange.records.ledger.operations import Deposit
 from exchange.records.ledger.transactions import Status
-from exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.config.loader import load_venue
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import PreviousAudit
@@ -21,6 +20,7 @@ from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.clearing_partition import funded
 from tests.kit.configs import LEDGER, demo_venue
 from tests.kit.logs import write_log
+from tests.kit.records import decoder_activated
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,10 @@ async def test_balance_that_changes_in_an_upgrade_is_found(tmp_path: Path, monke
             await venue.submit(Deposit("alice", "USD", 1))
             await venue.checkpoint()
     ranges = (0, "old"), (open_local_history(tmp_path).partitions["clearing"].end, Transactor.version)
-    versions = [encode(DecoderActivated("transactor", "clearing", *entry, "", "ana", "")) for entry in ranges]
+    versions = [
+        encode(decoder_activated("transactor", partition="clearing", position=position, version=version))
+        for position, version in ranges
+    ]
     await write_log(tmp_path, [("command", "operator", None, versions)], clearing=True)
     report = audit_venue(demo_venue(clearing=True), tmp_path, "clearing", lambda *_: None)
     assert [(it.decoder, it.version, it.is_checkpoint) for it in report.unproved] == [("transactor", "old", True)]

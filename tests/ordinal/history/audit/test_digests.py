@@ -12,7 +12,7 @@ from exchange.hosting.engine import open_local_history
 from exchange.hosting.local_storage import verify_logs
 from exchange.records.codec import encode
 from exchange.records.trading import trade_tape
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import Side
 from exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_table import SegmentIndex
@@ -37,11 +37,9 @@ Command = Callable[..., tuple[int, str]]
 SEGMENT = Path("data/venue/log/segment-00000001.log")
 DATA = SEGMENT.parents[1]
 ORDERS = [
-    ("sym-1", f"orders/{name}/{name}-1", None, [
-        encode(new_order(1, 1, "C1", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 40, 1050))
-    ])
+    ("sym-1", f"orders/{name}/{name}-1", None, [encode(new_order("C1", side, quantity=40, price=1050))])
     for name, side in (("ACME", Side.SELL), ("BOLT", Side.BUY))
-]  # fmt: skip
+]
 
 
 @pytest.fixture

@@ -8,9 +8,8 @@ import pytest
 
 from exchange.hosting.engine import open_local_history
 from exchange.hosting.local_storage import copy_logs
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
-from tests.kit.records import calendar_set
+from tests.kit.records import amend_trade, calendar_set
 from tests.ordinal.history.audit.outsider import READER, run_reader, select_lines
 from tests.ordinal.history.reporting.market import Market
 from tests.tidy.sources import imports, within
@@ -28,7 +27,11 @@ def test_reader_knows_every_kind_on_the_tape() -> None:
 async def amend(market: Market, partition: str, index: int, quantity: str) -> None:
     tape = (decode_tape(record.payload) for record in open_local_history(market.data).stream_records(partition, "tape"))
     trade = [record for record in tape if isinstance(record, Trade)][index]
-    await market.send(partition, "operator", AmendTrade(trade.cause, trade.number, None, quantity, "ada", "error"))
+    await market.send(
+        partition,
+        "operator",
+        amend_trade(trade.cause, trade_number=trade.number, quantity=quantity, who="ada", why="error"),
+    )
 
 
 async def test_volumes_follow_trading_days_busts_and_corrections(tmp_path_factory: pytest.TempPathFactory) -> None:

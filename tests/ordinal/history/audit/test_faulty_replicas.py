@@ -22,7 +22,7 @@ from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import decode_checkpoint
 from exchange.records.positions import End, Outputs, Position
 from exchange.records.registry import decode_record
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import Side
 from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.streams.api import History
 from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_settled_ends
@@ -85,8 +85,7 @@ async def replicas(venue: EchoVenue, *factories: Callable[[], Matcher]) -> Async
 
 async def enter(venue: EchoVenue, number: int, side: Side, price: int) -> None:
     """Publish an order and wait for the matcher's response."""
-    terms = (OrderType.LIMIT, TimeInForce.DAY, 5, price)
-    order = new_order(1, number, f"C{number}", None, "ALFA", side, *terms)
+    order = new_order(f"C{number}", side, quantity=5, price=price, msg_seq_num=number)
     await publish(venue, "orders/ACME/ACME-1", [encode(order)])
     await until(lambda: len(venue.payloads("sym-1", "tape")) >= number)
 

@@ -6,21 +6,20 @@ from exchange.hosting.decoders import decoder_specs
 from exchange.hosting.engine import open_local_history
 from exchange.partitioners.projection import Projection
 from exchange.records.codec import encode
-from exchange.records.platform.decoder_commands import PositionQuarantined
 from exchange.records.platform.projection import NotProjected, ProjectionEntry
 from exchange.records.trading.clock import TICK_PAYLOAD
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.order_entry import Side
 from ordinal.history.audit.replay import published_input_end
 from tests.kit.decoders import rederive
 from tests.kit.logs import write_derived_log, write_log
-from tests.kit.records import new_order
+from tests.kit.records import new_order, position_quarantined
 
 ENTRY = ProjectionEntry("user-1", "user-1", "records", "order_accepted")
 SPECS = decoder_specs({"desk": ENTRY, "other": ENTRY})
 
 
 def order(number: int, side: Side) -> bytes:
-    return encode(new_order(1, number, f"C{number}", None, "ALFA", side, OrderType.LIMIT, TimeInForce.DAY, 10, 1050))
+    return encode(new_order(f"C{number}", side, quantity=10, price=1050, msg_seq_num=number))
 
 
 def ends(directory: Path) -> tuple[int, int]:
@@ -56,7 +55,7 @@ async def test_projection_output_maps_to_its_source_records(tmp_path: Path) -> N
         await write_log(tmp_path, derived[:count])
         assert published_input_end(open_local_history(tmp_path), SPECS["projection.desk"], "user-1") == end
     unread = encode(NotProjected("user-1", "sym-1/ACME", 1))
-    quarantined = encode(PositionQuarantined("projection.other", "user-1", 2, "ana", ""))
+    quarantined = encode(position_quarantined("projection.other", partition="user-1", position=2))
     await write_log(tmp_path, [("command", "operator", None, [quarantined])])
     await write_log(tmp_path, [("user-1", "projection/user-1/other", "a", [*derived[0][3], unread])])
     assert published_input_end(open_local_history(tmp_path), SPECS["projection.other"], "user-1") == 3

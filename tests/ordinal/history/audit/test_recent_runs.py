@@ -5,10 +5,11 @@ from typing import cast
 
 import pytest
 
-from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.positions import End, Position
 from exchange.streams.api import History, ReadRun
 from ordinal.history.audit import recent_runs
 from ordinal.history.audit.recent_runs import RecentRuns
+from tests.kit.records import read_run
 
 STREAMS = ("orders", "other", "tape", "orders", "tape", "orders")
 """The stream of each run. A run has two records."""
@@ -24,7 +25,7 @@ class Log:
         self.starts.append(first)
         for position, stream in zip(range(0, 12, 2), STREAMS, strict=True):
             if first <= position < end and wants(stream):
-                yield ReadRun(stream, Position(position), StreamPosition(0), 0, 0, [b"a", b"b"][: end - position])
+                yield read_run(stream, [b"a", b"b"][: end - position], position=Position(position))
 
 
 @pytest.mark.parametrize(

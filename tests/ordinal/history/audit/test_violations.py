@@ -19,7 +19,7 @@ from ordinal.history.audit.replay import log_ends, published_input_end
 from ordinal.history.venue_log import observer_config
 from tests.kit.configs import demo_venue, write_demo
 from tests.kit.records import new_order
-from tests.kit.symbol_partition import BUY, GTC, LIMIT
+from tests.kit.symbol_partition import BUY, GTC
 from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, list_checkpoints, run_day
 
 AUDIT = ["audit", "--data", "data", "--jobs", "1"]
@@ -63,7 +63,7 @@ def test_audit_reports_the_first_violation_and_compares_all_output(capsys: pytes
 def test_audit_checks_the_state_after_the_last_checkpoint(
     options: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    fifth = new_order(1, 99, "FIFTH", None, "ALFA", BUY, LIMIT, GTC, 5, 1050)
+    fifth = new_order("FIFTH", BUY, quantity=5, price=1050, time_in_force=GTC, msg_seq_num=99)
     run_day(("sym-1", "orders/ACME/ACME-1", encode(fifth)), orders=0)
     assert run_command([*AUDIT, *options]) == 1
     assert "has 26 lots, but its orders have 25" in capsys.readouterr().err
@@ -96,7 +96,7 @@ def test_continuous_audit_checks_even_if_it_is_ahead_of_each_checkpoint(audit: C
 
     def enter(name: str) -> int:
         """Append an order and its output without a checkpoint, and return its position."""
-        order = encode(new_order(1, 99, name, None, "ALFA", BUY, LIMIT, GTC, 5, 1050))
+        order = encode(new_order(name, BUY, quantity=5, price=1050, time_in_force=GTC, msg_seq_num=99))
         run_day(("sym-1", "orders/ACME/ACME-1", order), orders=0)
         *_, record = open_local_history(DATA).stream_records("sym-1", "orders/ACME/ACME-1")
         run_day(*((*destination, payload) for destination, payload in matcher.apply(*record)), orders=0)

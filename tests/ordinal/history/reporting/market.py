@@ -11,7 +11,7 @@ from typing import Any
 
 from exchange.matching.matcher import Matcher
 from exchange.records.codec import Payload, encode
-from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, order_stream
+from exchange.records.trading.order_entry import Side, TimeInForce, order_stream
 from exchange.streams.access import Access
 from exchange.streams.api import Publication, StreamClient
 from exchange.streams.limits import StreamLimits
@@ -115,11 +115,21 @@ class Market:
         """Enter a limit order such as `BUY 10 ALFA 990`, in lots and ticks."""
         side, quantity, symbol, price = terms.split()
         self._count += 1
-        attributes = account, symbol, Side[side], OrderType.LIMIT, time_in_force, int(quantity), int(price)
         await self.request(
             session,
             symbol,
-            new_order(0, self._count, cl_ord_id, *attributes, units=INSTRUMENTS[_PARTITIONS[symbol]].instrument.units),
+            new_order(
+                cl_ord_id,
+                Side[side],
+                quantity=int(quantity),
+                price=int(price),
+                symbol=symbol,
+                time_in_force=time_in_force,
+                account=account,
+                units=INSTRUMENTS[_PARTITIONS[symbol]].instrument.units,
+                sequence_index=0,
+                msg_seq_num=self._count,
+            ),
         )
 
     async def run(self, command: str, *options: str) -> tuple[int, str, str]:

@@ -14,12 +14,6 @@ from pyarrow import parquet
 from exchange.hosting.engine import open_local_history
 from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.trading.order_entry import (
-    CancelOrder,
-    InvalidOrder,
-    MassCancel,
-    OrderType,
-    ReplaceOrder,
-    Side,
     TimeInForce,
 )
 from exchange.records.trading.reject_reasons import RejectReason
@@ -31,7 +25,7 @@ from exchange.streams.local.storage.segment import list_segments
 from exchange.streams.retention import Retention
 from ordinal.history.reporting import export, merged_tape
 from ordinal.history.reporting.merged_tape import MergedTape, parse_cut
-from tests.kit.records import UNITS, day_end_at
+from tests.kit.records import cancel_order, day_end_at, invalid_order, mass_cancel, replace_order
 from tests.ordinal.history.reporting.market import Market
 
 GTC = TimeInForce.GOOD_TILL_CANCEL
@@ -82,16 +76,22 @@ async def test_every_order_event_has_a_row(market: Market) -> None:
     async with market.running():
         await market.order("ACME-1", "A1", "BUY 10 ALFA 990", account="DESK")
         await market.order("BOLT-1", "B1", "SELL_SHORT 4 ALFA 980")
-        replace = ReplaceOrder(
-            0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 8, 991, UNITS
-        )
-        await market.request("ACME-2", "ALFA", replace, CancelOrder(0, 10, b"", "A3", "A2", None, "ALFA", Side.BUY))
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 11, b"", "A4", "A0", None, "ALFA", Side.BUY))
+        replace = replace_order("A2", orig_cl_ord_id="A1", quantity=8, price=991, sequence_index=0, msg_seq_num=9)
         await market.request(
-            "BOLT-1", "ALFA", InvalidOrder(0, 12, b"", "B2", None, "X", 1, RejectReason.UNKNOWN_SYMBOL, "why")
+            "ACME-2", "ALFA", replace, cancel_order("A3", orig_cl_ord_id="A2", sequence_index=0, msg_seq_num=10)
+        )
+        await market.request(
+            "ACME-1", "ALFA", cancel_order("A4", orig_cl_ord_id="A0", sequence_index=0, msg_seq_num=11)
+        )
+        await market.request(
+            "BOLT-1",
+            "ALFA",
+            invalid_order(
+                "B2", RejectReason.UNKNOWN_SYMBOL, detail="why", symbol="X", sequence_index=0, msg_seq_num=12
+            ),
         )
         await market.order("BOLT-1", "B3", "SELL 1500 GAMA 3")
-        await market.request("BOLT-1", "GAMA", MassCancel(0, 13, b"", "M1", 7, None, None, False, ("sym-2",)))
+        await market.request("BOLT-1", "GAMA", mass_cancel("M1", targets=("sym-2",), sequence_index=0, msg_seq_num=13))
     report = await market.report("export")
     assert Path(report["orders"]["path"]).read_text().replace(TEN, "T").splitlines() == ORDERS
     assert Path(report["trades"]["path"]).read_text().replace(TEN, "T").splitlines() == TRADES

@@ -10,12 +10,11 @@ import pytest
 from exchange.hosting.engine import open_local_history
 from exchange.partitioners.user_partitioner import split_tape_record
 from exchange.records.trading import operator_commands
-from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.trade_tape import decode_tape
 from gateway.messages.execution_report import render
 from ordinal.dropcopy.booking.reconcile import Reconciliation, reconcile
 from ordinal.dropcopy.database.store import Database
-from tests.kit.records import instrument_set
+from tests.kit.records import amend_trade, bust_trade, instrument_set
 from tests.ordinal.dropcopy.booking.books import Books
 from tests.ordinal.dropcopy.rig import IDENTITY, NOW
 from tests.ordinal.history.reporting.market import Market
@@ -48,7 +47,7 @@ async def test_the_file_has_only_the_members_sides(market: Market, books: Books)
         await market.order("ACME-1", "A1", "SELL_SHORT 200 ALFA 1055", account="DESK")
         await market.order("BOLT-1", "B1", "BUY 100 ALFA 1055", account="SECRET")
         await market.order("ACME-2", "A2", "BUY 10 ALFA 1055")
-        amendments = AmendTrade(12, 1, "10.50", "80", "ada", ""), AmendTrade(12, 1, None, "0", "ada", "")
+        amendments = amend_trade(12, price="10.50", quantity="80", who="ada"), bust_trade(12, who="ada")
         await market.send("sym-1", operator_commands.STREAM, *amendments)
     path = await export_trades(market, "ACME")
     assert [file.name for file in market.out.iterdir()] == ["trades-ACME-2030-01-01.csv"]

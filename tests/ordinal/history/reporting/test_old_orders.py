@@ -7,14 +7,13 @@ from collections.abc import Iterator
 import pytest
 
 from exchange.hosting.engine import open_local_history
-from exchange.records.trading.operator_commands import AmendTrade
-from exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
+from exchange.records.trading.order_entry import TimeInForce
 from exchange.streams.local.history import LocalHistory
 from ordinal.errors import UsageError
 from ordinal.history.order_search import Reach, find_orders, parse_until
 from ordinal.history.trace import trace_order
 from tests.kit.configs import demo_venue
-from tests.kit.records import UNITS
+from tests.kit.records import amend_trade, cancel_order, replace_order
 from tests.ordinal.history.reporting.market import Market
 
 pytestmark = pytest.mark.long
@@ -65,14 +64,17 @@ async def test_ended_orders_cost_no_later_history_and_show_amendments(market: Ma
         await market.order("ACME-1", "rejected", "BUY 0 ALFA 900")
         await market.order("ACME-1", "expired", "BUY 1 ALFA 900")
         await market.order("ACME-1", "replaced", "BUY 1 ALFA 900")
-        terms = None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 2, 900, UNITS
-        await market.request("ACME-1", "ALFA", ReplaceOrder(0, 20, b"", "R", "replaced", *terms))
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 21, b"", "C", "R", None, "ALFA", Side.BUY))
+        await market.request(
+            "ACME-1",
+            "ALFA",
+            replace_order("R", orig_cl_ord_id="replaced", quantity=2, price=900, sequence_index=0, msg_seq_num=20),
+        )
+        await market.request("ACME-1", "ALFA", cancel_order("C", orig_cl_ord_id="R", sequence_index=0, msg_seq_num=21))
         ids = {name: find_id(market, name) for name in ("maker", "taker", "rejected", "expired", "replaced")}
         cause = int(ids["taker"].removeprefix("sym-1-"))
         for day, quantity in ((1, "3"), (4, "0"), (7, "0")):
             await pass_days(market, day, day + 2)
-            await market.send("sym-1", "operator", AmendTrade(cause, 1, None, quantity, "ops", "error"))
+            await market.send("sym-1", "operator", amend_trade(cause, quantity=quantity, who="ops", why="error"))
     amended = "amend_trade trade_amended amend_trade trade_amended amend_trade command_rejected"
     for identifier, kinds in {
         ids["maker"]: f"new_order order_accepted trade {amended}",
@@ -91,7 +93,9 @@ async def test_late_request_is_found_by_its_own_id_or_by_reading_all(market: Mar
     async with market.running():
         await market.order("ACME-1", "A", "BUY 1 ALFA 900", TimeInForce.IMMEDIATE_OR_CANCEL)
         await pass_days(market, 1, 2)
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 21, b"", "late", "A", None, "ALFA", Side.BUY))
+        await market.request(
+            "ACME-1", "ALFA", cancel_order("late", orig_cl_ord_id="A", sequence_index=0, msg_seq_num=21)
+        )
     kinds, notice = await trace(market, "sym-1-6")
     assert kinds == "new_order order_accepted order_canceled"
     assert notice.startswith("sym-1-6: not searched for status requests and rejected requests after 2030-01-01T12:00")
@@ -127,9 +131,12 @@ async def test_request_that_precedes_the_restatement_of_its_order_is_not_skipped
         market.is_lagging = True
         await market.tick("2030-01-03T22:00:00")
         market.is_lagging = False
-        terms = None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 2, 900, UNITS
-        await market.request("ACME-1", "ALFA", ReplaceOrder(0, 20, b"", "R", "A", *terms))
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 21, b"", "C", "R", None, "ALFA", Side.BUY))
+        await market.request(
+            "ACME-1",
+            "ALFA",
+            replace_order("R", orig_cl_ord_id="A", quantity=2, price=900, sequence_index=0, msg_seq_num=20),
+        )
+        await market.request("ACME-1", "ALFA", cancel_order("C", orig_cl_ord_id="R", sequence_index=0, msg_seq_num=21))
     kinds, _ = await trace(market, "sym-1-6")
     assert kinds == "new_order order_accepted replace_order order_restated order_replaced cancel_order order_canceled"
 

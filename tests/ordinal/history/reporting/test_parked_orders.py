@@ -7,11 +7,11 @@ from exchange.hosting.engine import open_local_history
 from exchange.records.amounts import pack_amount, to_exact
 from exchange.records.trading import operator_commands
 from exchange.records.trading.credit import CREDIT, GrantBudget
-from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from exchange.records.trading.order_entry import CancelOrder, Side, TimeInForce
+from exchange.records.trading.operator_commands import KillScope
+from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.trade_tape import KillSwitchChanged
 from ordinal.admin.operator_peer import Confirmation
-from tests.kit.records import participant_set
+from tests.kit.records import cancel_order, grant_budget, kill_switch_set, participant_set
 from tests.ordinal.history.reporting.market import Market
 
 CHECKED = participant_set("ACME", credit_check=True)
@@ -31,7 +31,7 @@ async def trace_tape(market: Market, identifier: str) -> list[str]:
 
 
 def grant(request: int, dollars: int) -> GrantBudget:
-    return GrantBudget("ACME", "USD", "sym-1", request, pack_amount(to_exact(dollars, 0)), 2, is_short=True)
+    return grant_budget("ACME", amount=pack_amount(to_exact(dollars, 0)), request=request, is_short=True)
 
 
 async def test_orders_that_one_grant_releases_keep_their_order_ids(market: Market) -> None:
@@ -41,7 +41,9 @@ async def test_orders_that_one_grant_releases_keep_their_order_ids(market: Marke
         await market.order("ACME-1", "small", "BUY 1 ALFA 1000")
         await market.order("ACME-1", "larger", "BUY 200 ALFA 1000")
         await market.order("ACME-1", "canceled", "BUY 1 ALFA 1000")
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 9, b"", "C", "canceled", None, "ALFA", Side.BUY))
+        await market.request(
+            "ACME-1", "ALFA", cancel_order("C", orig_cl_ord_id="canceled", sequence_index=0, msg_seq_num=9)
+        )
         await market.send("sym-1", CREDIT, grant(99, 50))
     assert await export_orders(market) == [
         "ACCEPTED sym-1-12 sym-1-13-0 canceled",
@@ -62,7 +64,7 @@ async def test_a_kill_switch_that_cancels_a_parked_order_is_confirmed(market: Ma
         await market.send("sym-1", "refdata", CHECKED)
         await market.order("ACME-1", "A1", "BUY 1 ALFA 1000")
         confirmation = Confirmation(await market.open_writer("sym-1", operator_commands.STREAM), 1, await_matcher=True)
-        command = KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "ada", "")
+        command = kill_switch_set(KillScope.PARTICIPANT, "ACME", who="ada")
         await market.send("sym-1", operator_commands.STREAM, command)
     history = open_local_history(market.data)
     for run in history.runs("sym-1", 0, history.partitions["sym-1"].end, lambda stream: True):

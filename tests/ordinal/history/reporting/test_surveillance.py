@@ -1,8 +1,8 @@
 """`ordinal surveillance`: self-trades, and how each event counts toward the order-to-trade ratios."""
 
 from exchange.records.trading.operator_commands import CancelOnBehalf
-from exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
-from tests.kit.records import UNITS
+from exchange.records.trading.order_entry import TimeInForce
+from tests.kit.records import cancel_order, replace_order
 from tests.ordinal.history.reporting.market import Market
 
 
@@ -13,11 +13,11 @@ async def test_ratios_count_events_as_rts_9_does(market: Market) -> None:
         await market.order("ACME-1", "A1", "BUY 100 ALFA 990")  # 1, 100
         await market.order("BOLT-1", "B1", "SELL 10 ALFA 990")
         await market.order("BOLT-1", "B2", "SELL 20 ALFA 990")  # ACME's second fill is the same transaction
-        replace = ReplaceOrder(
-            0, 9, b"", "A2", "A1", None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 50, 991, UNITS
-        )
+        replace = replace_order("A2", orig_cl_ord_id="A1", quantity=50, price=991, sequence_index=0, msg_seq_num=9)
         await market.request("ACME-1", "ALFA", replace)  # 2, 70 + 20
-        await market.request("ACME-1", "ALFA", CancelOrder(0, 10, b"", "A3", "A2", None, "ALFA", Side.BUY))  # 1, 20
+        await market.request(
+            "ACME-1", "ALFA", cancel_order("A3", orig_cl_ord_id="A2", sequence_index=0, msg_seq_num=10)
+        )  # 1, 20
         await market.order("ACME-1", "A4", "BUY 5 ALFA 990", TimeInForce.IMMEDIATE_OR_CANCEL)  # 2, 5 + 5
         await market.order("ACME-1", "A5", "BUY 2000000 ALFA 990")  # rejected
         await market.order("BOLT-1", "B3", "SELL 1500 GAMA 3")

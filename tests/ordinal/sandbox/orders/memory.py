@@ -16,7 +16,6 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import RULES
 from exchange.records.trading.rules import Rules as VenueRules
 from exchange.reference.venue_state import VenueState
-from exchange.streams.api import ReadRun
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from gateway.messages.dictionary.translation import translate_message
@@ -30,7 +29,7 @@ from ordinal.sandbox.proxy.scripted import complete_message
 from ordinal.sandbox.rules.rules import Rules
 from ordinal.sandbox.wire import Frame, adapt_inbound, split_fields
 from tests.kit.dictionaries import stock_dictionaries, validate_frame
-from tests.kit.records import day_end_at, instrument_set, participant_set
+from tests.kit.records import day_end_at, instrument_set, participant_set, read_run
 from tests.kit.wire import NINE_O_CLOCK, stamp
 
 
@@ -80,7 +79,9 @@ class MemorySandbox:
 
     def _sequence(self, stream: str, payload: bytes) -> None:
         position, self.end = self.end, self.end + 1
-        self.driver.on_records(ReadRun(stream, position, 0, NINE_O_CLOCK, NINE_O_CLOCK, [payload]))
+        self.driver.on_records(
+            read_run(stream, [payload], position=position, event_time=NINE_O_CLOCK, sequencing_time=NINE_O_CLOCK)
+        )
         for (_, to), output in [*self._matcher.apply(position, stream, 0, NINE_O_CLOCK, NINE_O_CLOCK, payload)]:
             self._sequence(to, output)
         for report in split_tape_record(trade_tape.decode_tape(payload)) if stream == trade_tape.STREAM else ():

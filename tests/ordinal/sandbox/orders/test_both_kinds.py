@@ -9,9 +9,8 @@ import msgspec
 import pytest
 
 from exchange.records.codec import encode
-from exchange.records.trading.order_entry import CancelOrder, Side
-from exchange.records.trading.scripts import ReleaseRequest
 from ordinal.sandbox.rules.rules import InvalidRulesError, Rules
+from tests.kit.records import cancel_order, release_request
 from tests.ordinal.sandbox.orders.memory import run_in_memory
 from tests.ordinal.sandbox.sandboxes import VERSIONS, rule
 
@@ -119,8 +118,16 @@ async def test_order_of_a_log_of_release_1_1_continues() -> None:
     async with run_in_memory(rule('"silent"')) as sandbox:
         await sandbox.send(ORDER + "-5")
         (entry,) = sandbox.driver.orders.unanswered.values()
-        cancel = CancelOrder(0, 0, b"", "DUMMY", entry.key, None, "[N/A]", Side.BUY)
-        sandbox.stage([encode(ReleaseRequest("OMS", None, field, None, "OMS", entry.position, cancel, True))])
+        cancel = cancel_order("DUMMY", orig_cl_ord_id=entry.key, symbol="[N/A]", sequence_index=0, msg_seq_num=0)
+        sandbox.stage(
+            [
+                encode(
+                    release_request(
+                        "OMS", session="OMS", request=cancel, held=entry.position, is_rejected=True, overrides=field
+                    )
+                )
+            ]
+        )
         await asyncio.sleep(0)
         await sandbox.send("35=H|11=X")
     assert sandbox.rows(35, 37, 150, 14) == ["8 OLD F -", "8 OLD I 30"]

@@ -38,7 +38,21 @@ def transfer(amount: object = "1", reference: str | None = None, **changes: obje
 async def trade(api: Api) -> None:
     """Bob buys 40 ALFA from alice at 10.50."""
     index = api.venue.service.open_queries("test").last_id
-    record = TradeExecuted(7, 1, 0, "ALFA", "ALFA", "USD", 1050, 2, 40, 0, "bob", "alice", False)
+    record = TradeExecuted(
+        cause=7,
+        number=1,
+        transact_time=0,
+        symbol="ALFA",
+        base="ALFA",
+        quote="USD",
+        price=1050,
+        price_decimals=2,
+        quantity=40,
+        quantity_decimals=0,
+        buyer="bob",
+        seller="alice",
+        buyer_is_maker=False,
+    )
     await api.venue.publish("trades/sym-1", record)
     await until(lambda: api.venue.service.open_queries("test").last_id > index)
 
@@ -191,7 +205,7 @@ async def test_holds_reversals_and_chains(api: Api) -> None:
     ledger = await api.connect("write")
     outcomes = await ledger.submit_batch(
         [
-            *(op.PlaceHold(name, "alice", "bob", "12.30", "USD") for name in "abc"),
+            *(op.PlaceHold(name, source="alice", target="bob", amount="12.30", asset="USD") for name in "abc"),
             *[op.Submission(op.PostHold("a", "10", "USD"), "post")] * 2,
             op.ReleaseHold("b"),
             op.Chain((op.Withdrawal("bob", "1", "USD"), op.Transfer("bob", "nobody", "1", "USD"))),
@@ -199,12 +213,22 @@ async def test_holds_reversals_and_chains(api: Api) -> None:
     )
     assert outcomes[4] == Outcome(8, "ok", duplicate=True)
     assert outcomes[6] == Outcome(11, "unknown_account", message=ANY, failed_index=1)
-    assert (await ledger.list_holds("bob")).items == [Hold("c", "alice", "bob", "12.30", "USD", None)]
+    assert (await ledger.list_holds("bob")).items == [
+        Hold("c", source="alice", target="bob", amount="12.30", asset="USD", expires_at=None)
+    ]
     assert (await ledger.get_transaction(8)).effects == [{"type": "hold_closed", "name": "a", "outcome": "hold_posted"}]
     assert (await ledger.get_transaction(11)).operation["operations"][0]["amount"] == "1.00"
     await ledger.submit(op.Reversal(8))
     assert (await ledger.get_balances("alice")).balances == {
-        "USD": Balance("100.00", "12.30", "0.00", "87.70", "0.00", "100.00", "0.00")
+        "USD": Balance(
+            total="100.00",
+            held="12.30",
+            reserved="0.00",
+            available="87.70",
+            credit_line="0.00",
+            net_deposits="100.00",
+            collateral="0.00",
+        )
     }
     first = await ledger.list_history("alice", limit=4)
     second = await ledger.list_history("alice", first.next)
@@ -218,7 +242,15 @@ async def test_functions(api: Api) -> None:
     await ledger.submit(op.CallFunction("split", ("alice", "bob", "@fees"), ("USD",), ("10000", "250")))
     await ledger.submit(op.RemoveFunction("split"))
     assert (await ledger.get_balances("@fees")).balances == {
-        "USD": Balance("2.50", "0.00", "0.00", "2.50", "0.00", "2.50", "0.00")
+        "USD": Balance(
+            total="2.50",
+            held="0.00",
+            reserved="0.00",
+            available="2.50",
+            credit_line="0.00",
+            net_deposits="2.50",
+            collateral="0.00",
+        )
     }
     assert (await ledger.get_transaction(5)).operation["digest"] == digest
     assert (await ledger.get_transaction(6)).functions == [FunctionRun("split", 1, digest, 0)]

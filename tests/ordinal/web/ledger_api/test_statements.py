@@ -55,7 +55,7 @@ async def test_a_statement_covers_exactly_one_day_and_every_asset(venue: LedgerV
     await venue.service.submit(transfers(250, 20_000))
     await venue.checkpoint()
     set_day(venue, 3, -1)
-    await venue.submit(PlaceHold("h", "alice", "bob", "USD", 5))
+    await venue.submit(PlaceHold("h", source="alice", target="bob", asset="USD", amount=5))
     expected = [
         "alice,BTC,opening,,11805916207174.11303424,0.00000000",
         "alice,USD,opening,,100.00,0.00",

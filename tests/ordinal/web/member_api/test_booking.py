@@ -12,7 +12,7 @@ from exchange.records.trading.rules import RULES, Rules
 from ordinal.web.ledger_api.routes import Context, get_booked
 from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.reports import ReportedTrades, TradeAmendment
-from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, amend_trade, funded
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, book_amendment, funded
 
 
 def upgrade(partition: ClearingPartition) -> ClearingPartition:
@@ -49,10 +49,10 @@ async def test_each_amendment_counts_once_and_only_for_its_own_parties() -> None
     partition.trade(seller="ACME")
     partition.trade(cause=8, buyer="CRUX")
     reported = report(partition.now, 7, 1, 20, 21)
-    amend_trade(partition, TradeCorrected, seller="ACME", quantity=2)
-    amend_trade(partition, TradeBusted, cause=8, buyer="CRUX")
+    book_amendment(partition, TradeCorrected, seller="ACME", quantity=2)
+    book_amendment(partition, TradeBusted, cause=8, buyer="CRUX")
     assert not await includes(partition, reported)
-    amend_trade(partition, TradeBusted, seller="ACME")
+    book_amendment(partition, TradeBusted, seller="ACME")
     assert await includes(partition, reported)
     partition.trade(cause=30, buyer="CRUX")
     assert [await includes(partition, report(partition.now, 7, 1, 20, it)) for it in (21, 31)] == [True, False]

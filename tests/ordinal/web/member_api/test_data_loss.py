@@ -3,12 +3,13 @@
 import pytest
 
 from exchange.records.codec import Payload, encode
-from exchange.records.platform.epochs import RecordsLost, list_loss_records
+from exchange.records.platform.epochs import list_loss_records
 from ordinal.api.errors import ApiError
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader, format_cursor
 from tests.kit.in_process_venue import venue
+from tests.kit.records import records_lost
 
-FIRST, SECOND = (RecordsLost("ada", "it burnt", 0, day * 86_400 * 10**9, day * 1_000) for day in (1, 2))
+FIRST, SECOND = (records_lost(intact_until=day * 86_400 * 10**9, next_id=day * 1_000) for day in (1, 2))
 
 
 async def load_after(*records: Payload) -> MemberReports:

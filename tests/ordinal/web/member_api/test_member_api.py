@@ -628,7 +628,9 @@ async def test_a_web_member_trades_a_contract_without_self_trades_and_hears_of_i
     async with AsyncClient(f"http://{venue.host}:{venue.http_port}", tokens[2]) as client:
         replayed = await anext(it async for it in client.follow_events(cursor) if it.settlement)
     assert replayed.cursor == event["cursor"]
-    assert replayed.settlement == Settlement("RAIN", Decimal(-10), Decimal(1), Decimal(-10), "USD")
+    assert replayed.settlement == Settlement(
+        "RAIN", position=Decimal(-10), price=Decimal(1), payment=Decimal(-10), asset="USD"
+    )
 
 
 # --- the reference

@@ -79,14 +79,16 @@ async def test_reply_waits_for_the_immediate_fills() -> None:
         for name in ("S1", "S2"):
             await crux.order(name, "sell 3 ALFA 10.00")
         await crux.until("|11=S2|")
-        order = await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00", time_in_force="ioc"))
+        order = await desk.enter(
+            NewOrder("B", symbol="ALFA", side="buy", quantity="10", price="10.00", time_in_force="ioc")
+        )
         assert (order.status, order.filled_quantity) == ("canceled", "6")
 
 
 async def test_mass_cancel_counts_the_orders_of_a_lost_attempt() -> None:
     async with venue() as running, open_desk(running) as (desk, session):
         for name in ("B1", "B2"):
-            await desk.enter(NewOrder(name, "ALFA", "buy", "10", "10.00"))
+            await desk.enter(NewOrder(name, symbol="ALFA", side="buy", quantity="10", price="10.00"))
         session.loses_next = True
         assert await desk.cancel_all(None, None) == 2
 
@@ -95,7 +97,7 @@ async def test_throttled_resend_does_not_decide_a_lost_attempt() -> None:
     limits = {"throttle_orders": 1, "throttle_burst": 1, "throttle_window_ms": 60_000}
     async with venue(**limits) as running, open_desk(running) as (desk, session):
         await add_token_session(running, throttle=True)
-        order = await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))
+        order = await desk.enter(NewOrder("B", symbol="ALFA", side="buy", quantity="10", price="10.00"))
         with pytest.raises(ApiError, match=r"^THROTTLED"):
             await desk.replace(order.order_id, Amendment("R1", "5"))
         session.loses_next = True
@@ -114,7 +116,7 @@ async def test_throttled_replace_returns_its_error_and_restricts_the_order() -> 
     limits = {"throttle_orders": 1, "throttle_burst": 1, "throttle_window_ms": 60_000}
     async with venue(**limits) as running, open_desk(running) as (desk, _):
         await add_token_session(running, throttle=True)
-        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        order_id = (await desk.enter(NewOrder("B", symbol="ALFA", side="buy", quantity="10", price="10.00"))).order_id
         with pytest.raises(ApiError, match=r"^THROTTLED: .* has reduced the order, and its open quantity is now 5$"):
             await desk.run(partial(desk.replace, order_id, Amendment("R1", "5")))
         assert await read_order(desk, order_id) == ("new", "5", None)
@@ -133,7 +135,7 @@ async def test_error_of_a_refused_replace_says_what_is_left_of_the_order(monkeyp
     monkeypatch.setattr("ordinal.web.member_api.order_desk._REFUSAL_WAIT_S", DEADLINE_S)
     async with venue() as running, open_desk(running) as (desk, _):
         await running.command("sym-1", "refdata", [encode(rules_set())])
-        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        order_id = (await desk.enter(NewOrder("B", symbol="ALFA", side="buy", quantity="10", price="10.00"))).order_id
         await running.command("sym-1", "operator", [encode(InstrumentHalted("ALFA", "ana", ""))])
         assert await refuse(Amendment("R1", price="10.50")) == ("", "new 10")
         for _ in range(2):  # a retry gets the same
@@ -146,10 +148,10 @@ async def test_error_of_a_refused_replace_says_what_is_left_of_the_order(monkeyp
 
 async def test_replace_that_has_waited_in_the_monitor_restricts_its_order_and_an_order_is_not_sent() -> None:
     async with venue() as running, open_desk(running) as (desk, session):
-        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        order_id = (await desk.enter(NewOrder("B", symbol="ALFA", side="buy", quantity="10", price="10.00"))).order_id
         late = OrderDesk(desk.reports, session, {}, lambda _: None, time.monotonic() - MEMBER_REQUEST_TIMEOUT_S - 1)
         with pytest.raises(ApiError, match=r"^not_ready: .* so it was not sent"):
-            await late.enter(NewOrder("C", "ALFA", "buy", "10", "10.00"))
+            await late.enter(NewOrder("C", symbol="ALFA", side="buy", quantity="10", price="10.00"))
         reduction = Amendment("R1", "5", "10.50")
         for sender in (late, desk):  # a retry gets the same outcome
             with pytest.raises(ApiError, match=r"^STALE_ORDER"):
@@ -164,7 +166,7 @@ async def test_order_that_ended_long_ago_is_not_shown_as_it_was_accepted(monkeyp
     monkeypatch.setattr("ordinal.web.member_api.reports.MEMBER_HISTORY", 2)
     async with venue() as running, open_desk(running) as (desk, session):
         await running.command("sym-1", "refdata", [encode(rules_set())])
-        orders = [NewOrder(name, "ALFA", "buy", "10", "10.00") for name in "ABCD"]
+        orders = [NewOrder(name, symbol="ALFA", side="buy", quantity="10", price="10.00") for name in "ABCD"]
         for entered in reversed([await desk.enter(order) for order in orders]):
             await desk.cancel(entered.order_id)
         session.loses_next = True
@@ -180,9 +182,9 @@ async def test_old_order_has_its_own_time_reason_and_session(monkeypatch: pytest
         fix = await running.logged_on("ACME-1")
         await fix.order("F", "sell 3 ALFA 11.00")
         await desk.reports.wait_until(lambda: desk.reports.find_outcome("F", "ALFA"))
-        ended = {"filled": await desk.enter(NewOrder("filled", "ALFA", "buy", "1", "11.00"))}
+        ended = {"filled": await desk.enter(NewOrder("filled", symbol="ALFA", side="buy", quantity="1", price="11.00"))}
         ended["F"] = await desk.cancel(present_order(*(await desk.look_up("F")).orders[0]).order_id)
-        ioc = NewOrder("ioc", "ALFA", "buy", "1", "9.00", time_in_force="ioc")
+        ioc = NewOrder("ioc", symbol="ALFA", side="buy", quantity="1", price="9.00", time_in_force="ioc")
         ended["ioc"] = await desk.enter(ioc)
         assert (ended["F"].session, ended["ioc"].reason) == ("ACME-1", "IMMEDIATE_REMAINDER")
 

@@ -117,7 +117,10 @@ async def test_statement_has_every_kind_of_change_and_no_other_account(statement
     )
     [paid] = (await venue.service.submit([Submission(Withdrawal("alice", "USD", 100), memo="wire 7")])).transactions
     await venue.service.submit([Submission(Transfer("alice", "bob", "USD", 200), "bob-1", "bob", memo="for bob")])
-    await venue.submit(PlaceHold("bob1", "alice", "bob", "USD", 50), PlaceHold("bob2", "alice", "bob", "USD", 60))
+    await venue.submit(
+        PlaceHold("bob1", source="alice", target="bob", asset="USD", amount=50),
+        PlaceHold("bob2", source="alice", target="bob", asset="USD", amount=60),
+    )
     await venue.submit(ReleaseHold("bob1"), PostHold("bob2"), Reversal(paid.id))
     await venue.submit(Chain((Deposit("alice", "USD", 500), Transfer("alice", "bob", "USD", 5))))
     second = replace(trade, cause=8, buyer_fee=0)

@@ -18,11 +18,9 @@ from exchange.records.trading.market_data import (
     BandChanged,
     BookChanged,
     IndicationChanged,
-    InstrumentDefined,
     InstrumentRedefined,
     OpenInterestChanged,
     PhaseChanged,
-    PublicTrade,
     PublicTradeAmended,
     TermsChanged,
     TradingDayStarted,
@@ -45,7 +43,7 @@ from ordinal.web.public_api.subscriptions import (
     send_updates,
 )
 from ordinal.web.public_api.whole_books import WholeBooks
-from tests.kit.records import instrument_set
+from tests.kit.records import book_changed, instrument_defined, instrument_set, public_trade
 
 UNITS = (1, 0, 1, 0)
 
@@ -72,17 +70,24 @@ class Session(WebSocketSubscriber):
 
 def trade(second: int, price: int) -> BookChanged:
     time = second * 10**9
-    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY, UNITS), True)
+    return book_changed(
+        "ALFA",
+        cause=second,
+        time=time,
+        trade=public_trade(cause=second, number=0, time=time, price=price, quantity=2, aggressor=Side.BUY, units=UNITS),
+    )
 
 
 def build_market(*records: BookChanged | TradingDayStarted) -> MarketPresenter:
     state = MarketState("sym-1")
-    apply_records(state, (InstrumentDefined("ALFA", UNITS, 1000, None, "ALFA", "USD"), *records))
+    apply_records(state, (instrument_defined("ALFA", units=UNITS), *records))
     return MarketPresenter(state.instruments, {"sym-1": state}, ())
 
 
 def list_latest(market: MarketPresenter, interval: Interval) -> list[Candle]:
-    return present_latest_candles(market, PageQuery("ALFA", interval, 0, Place(10**20), 1_000)).candles
+    return present_latest_candles(
+        market, PageQuery("ALFA", interval, start=0, before=Place(10**20), limit=1_000)
+    ).candles
 
 
 def test_longer_candles_are_merged_from_shorter_ones() -> None:
@@ -140,8 +145,17 @@ def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
     session.handle(Subscribe("ALFA"), market)
     for record in (
         PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
-        IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
-        PublicTradeAmended("ALFA", 8, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None),
+        IndicationChanged("ALFA", cause=7, time=0, price=11, volume=30, imbalance=5, imbalance_side=Side.SELL),
+        PublicTradeAmended(
+            "ALFA",
+            cause=8,
+            time=0,
+            trade=public_trade(cause=5, number=0, time=5 * 10**9, price=10, quantity=0, units=UNITS),
+            candles={},
+            statistics=None,
+            previous_close=None,
+            earlier_trade=None,
+        ),
     ):
         send_updates([session], apply_records(market.partitions["sym-1"], [record]), market, SharedOutput())
     phase, indicated, busted = map(json.loads, sent)
@@ -157,11 +171,25 @@ def test_every_message_has_the_band_and_the_end_of_an_auction() -> None:
     market, sent = build_market(), []
     session = Session(sent)
     session.handle(Subscribe("ALFA"), market)
-    wide, end = Band(UNITS, 80, 120, BandRejects.NOTHING, None, None), AuctionEnd(60 * 10**9, is_extended=True)
+    wide, end = (
+        Band(UNITS, lowest=80, highest=120, rejects=BandRejects.NOTHING, follows_bps=None, max_price=None),
+        AuctionEnd(60 * 10**9, is_extended=True),
+    )
     for records in (
-        [BandChanged("ALFA", 4, 0, Band(UNITS, 95, 105, BandRejects.OUTSIDE, 500, max_price=106), None)],
+        [
+            BandChanged(
+                "ALFA",
+                cause=4,
+                time=0,
+                band=Band(UNITS, lowest=95, highest=105, rejects=BandRejects.OUTSIDE, follows_bps=500, max_price=106),
+                auction_end=None,
+            )
+        ],
         [trade(5, 104)],
-        [PhaseChanged("ALFA", 6, 0, TradingPhase.VOLATILITY_AUCTION), BandChanged("ALFA", 6, 0, wide, end)],
+        [
+            PhaseChanged("ALFA", 6, 0, TradingPhase.VOLATILITY_AUCTION),
+            BandChanged("ALFA", cause=6, time=0, band=wide, auction_end=end),
+        ],
     ):
         send_updates([session], apply_records(market.partitions["sym-1"], records), market, SharedOutput())
     in_auction = (
@@ -253,7 +281,16 @@ def test_many_trades_continue_in_further_updates_and_amendments_come_last() -> N
     session = Session(sent)
     session.handle(Subscribe("ALFA"), market)
     trades = [trade(second, 10) for second in range(1, 1_001)]
-    bust = PublicTradeAmended("ALFA", 2_000, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None)
+    bust = PublicTradeAmended(
+        "ALFA",
+        cause=2_000,
+        time=0,
+        trade=public_trade(cause=5, number=0, time=5 * 10**9, price=10, quantity=0, units=UNITS),
+        candles={},
+        statistics=None,
+        previous_close=None,
+        earlier_trade=None,
+    )
     send_updates([session], apply_records(market.partitions["sym-1"], [*trades, bust]), market, SharedOutput())
     keys = ("sequence", "previous_book_sequence", "book_sequence")
     assert [(*map(it.get, keys), len(it["trades"]), len(it["amended_trades"])) for it in map(json.loads, sent)] == [
@@ -306,7 +343,7 @@ def test_book_stays_stale_until_the_updates_of_its_recovery_are_sent() -> None:
 
 
 def change_bid(cause: int, price: int, quantity: int) -> BookChanged:
-    return BookChanged("ALFA", cause, cause, ((Side.BUY, price, quantity, min(quantity, 1)),), None, True)
+    return book_changed("ALFA", cause=cause, time=cause, levels=((Side.BUY, price, quantity, min(quantity, 1)),))
 
 
 class SlowSession:
@@ -347,7 +384,7 @@ def test_slow_subscription_gets_the_net_changes_and_every_trade() -> None:
 def test_slow_subscription_gets_a_snapshot_after_a_change_of_the_tick_size() -> None:
     slow = SlowSession(change_bid(1, 10, 5))
     slow.end_interval()
-    coarser = InstrumentDefined("ALFA", (5, 0, 1, 0), 1000, None, "ALFA", "USD")
+    coarser = instrument_defined("ALFA", units=(5, 0, 1, 0))
     slow.publish(change_bid(2, 10, 0), InstrumentRedefined(coarser, 2, 2, TradingPhase.CONTINUOUS), change_bid(3, 3, 1))
     assert [(it["type"], it["bids"]) for it in slow.end_interval()] == [
         ("snapshot", [{"price": "15", "quantity": "1", "orders": 1}])

@@ -23,7 +23,7 @@ from exchange.records.platform.checkpoints import Checkpoint, checkpoint_stream,
 from exchange.records.platform.venue_time import ClockAccepted
 from exchange.records.positions import Record
 from exchange.records.trading.entities import Units
-from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed
+from exchange.records.trading.operator_commands import InstrumentResumed
 from exchange.records.trading.order_entry import order_stream
 from exchange.records.trading.reference_data import InstrumentDelisted
 from exchange.streams.api import HistoryRemovedError, StoredPartition
@@ -32,8 +32,8 @@ from ordinal.http.schemas import decode_parameters
 from ordinal.web.public_api import ranges, run_tape_query
 from ordinal.web.public_api.presenter import MarketPresenter
 from ordinal.web.public_api.server import ROUTES
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.records import UNITS, amend_trade, bust_trade, instrument_set, new_order, participant_set, rules_set
+from tests.kit.symbol_partition import BUY, SELL
 
 pytestmark = pytest.mark.long
 
@@ -84,7 +84,9 @@ class Market:
             ("BOLT", BUY, len(prices), prices[-1]),
         ):
             position, number = self._ends[self._home], next(self._ids)
-            order = new_order(1, number, f"o{number}", None, symbol, side, LIMIT, DAY, quantity, price, units=units)
+            order = new_order(
+                f"o{number}", side, quantity=quantity, price=price, symbol=symbol, units=units, msg_seq_num=number
+            )
             self.put(order_stream(name, name), order)
         self._trades += 1
         if self.checkpoint_trades and self._trades % self.checkpoint_trades == 0:
@@ -106,8 +108,18 @@ class Market:
             snapshots.StoredPart(it.name, it.digest, *store(snapshots.split_into_records(it.name, it.data)))
             for it in map(snapshots.encode_part, self._decoders[partition][1].snapshot())
         ]
-        contents = store(snapshots.contents_records(parts))
-        record = Checkpoint(*replica, "8", "", self._ends[partition], [], 0, *contents, snapshots.digest_of(parts))
+        contents_position, contents_pieces = store(snapshots.contents_records(parts))
+        record = Checkpoint(
+            *replica,
+            version="8",
+            source_digest="",
+            input_end=self._ends[partition],
+            outputs=[],
+            first_part_position=0,
+            contents_position=contents_position,
+            contents_pieces=contents_pieces,
+            digest=snapshots.digest_of(parts),
+        )
         self.put(checkpoint_stream(*replica), record, "command")
 
     def damage_checkpoints(self) -> None:
@@ -275,7 +287,7 @@ def test_old_trades_have_their_later_busts_and_corrections(market: Market, limit
         (corrected, 2, "1.40", None),
         (corrected, 2, "1.405", None),  # rejected
     ):
-        market.put("operator", AmendTrade(cause, number, price, quantity, "jane", "error"))
+        market.put("operator", amend_trade(cause, trade_number=number, price=price, quantity=quantity, why="error"))
     assert market.read("trades", 0, 60, limit=limit) == ["2: 1.01", "2: 1.40"]
     assert market.read("candles", 0, 60, interval="1m", limit=limit) == ["0: 1.01 1.40 1.01 1.40 2"]
 
@@ -342,8 +354,8 @@ def test_a_daily_chart_is_one_page_that_does_not_read_the_trades(monkeypatch: py
     monkeypatch.setitem(summary.CANDLES_KEPT, HOUR, 20)
     market = Market(checkpoint_trades=2)
     causes = [market.trade(half * 12 * HOUR, *range(100, 120)) for half in range(80)]
-    market.put("operator", AmendTrade(causes[0], 1, None, "0", "jane", "error"))
-    market.put("operator", AmendTrade(causes[3], 20, "1.50", None, "jane", "error"))
+    market.put("operator", bust_trade(causes[0], why="error"))
+    market.put("operator", amend_trade(causes[3], trade_number=20, price="1.50", why="error"))
     page = market.get("candles", interval="1d", start=MIDNIGHT.isoformat())
     assert list(map(describe, page["candles"])) == [
         "0: 1.01 1.19 1.00 1.19 39",
@@ -363,8 +375,17 @@ def test_checkpoints_and_tapes_give_the_same_candles(market: Market, seed: int) 
             second = market.second + random.choice([1, 40, HOUR, 9 * HOUR])
             causes.append(market.trade(second, *sorted(random.sample(range(100, 120), 2))))
         elif event == "amend":
-            terms = random.choice([(None, "0"), ("1.30", None), ("0.90", None)])
-            market.put("operator", AmendTrade(random.choice(causes), random.choice([1, 2]), *terms, "jane", "error"))
+            price, quantity = random.choice([(None, "0"), ("1.30", None), ("0.90", None)])
+            market.put(
+                "operator",
+                amend_trade(
+                    random.choice(causes),
+                    trade_number=random.choice([1, 2]),
+                    price=price,
+                    quantity=quantity,
+                    why="error",
+                ),
+            )
         elif event == "move":
             home = "sym-2" if home == "sym-1" else "sym-1"
             market.move(market.second + 1, home, random.choice([UNITS, (1, 3, 1, 0)]))

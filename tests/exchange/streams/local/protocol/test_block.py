@@ -19,7 +19,7 @@ from exchange.streams.local.protocol.block import (
     seal_block,
 )
 
-RUN_OF_THREE = Run(7, StreamPosition(5), LogTimeNs(11), [b"one", b"", b"three"], 2)
+RUN_OF_THREE = Run(7, first=StreamPosition(5), event_time=LogTimeNs(11), payloads=[b"one", b"", b"three"], offset=2)
 BODY = b"\x91\x95\x07\x05\x0b\x93\xc4\x03one\xc4\x00\xc4\x05three\x02"
 
 
@@ -69,8 +69,8 @@ def test_malformed_runs_are_rejected_with_a_reason(bytes_: bytes, reason: str) -
 
 
 def test_filtered_block_keeps_positions_and_drops_other_streams() -> None:
-    first = Run(1, StreamPosition(0), LogTimeNs(1), [b"a"], 0)
-    second = Run(2, StreamPosition(9), LogTimeNs(1), [b"b", b"c"], 1)
+    first = Run(1, first=StreamPosition(0), event_time=LogTimeNs(1), payloads=[b"a"], offset=0)
+    second = Run(2, first=StreamPosition(9), event_time=LogTimeNs(1), payloads=[b"b", b"c"], offset=1)
     block = block_of(first, second)
     filtered = filter_block(block, frozenset((2,)))
     assert filtered is not None

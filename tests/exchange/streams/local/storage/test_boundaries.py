@@ -170,7 +170,24 @@ def test_oldest_of_three_checkpoints_pins_the_input(tmp_path: Path, checkpoints:
     writer.select("command")
     writer.bind(1, "checkpoints/matcher/sym-1/a")
     for input_end in range(1, checkpoints + 1):
-        writer.write(1, encode(Checkpoint("matcher", "sym-1", "a", "1", "", input_end, [], 0, 0, 1, b"")))
+        writer.write(
+            1,
+            encode(
+                Checkpoint(
+                    "matcher",
+                    partition="sym-1",
+                    tag="a",
+                    version="1",
+                    source_digest="",
+                    input_end=input_end,
+                    outputs=[],
+                    first_part_position=0,
+                    contents_position=0,
+                    contents_pieces=1,
+                    digest=b"",
+                )
+            ),
+        )
     writer.close()
     assert free_point(open_log(tmp_path), ("checkpoints/matcher/sym-1/a",), writer.log.end) == offsets[pinned]
 
