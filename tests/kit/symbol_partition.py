@@ -261,7 +261,14 @@ def reject_of(record: Any) -> tuple[int, str]:
 
 def make_order(cl_ord_id: str, price: int, quantity: int, position: int = 0) -> Order:
     """Build an order for tests of the book and the ClOrdID history, which ignore its other attributes."""
-    return Order("ACME", "ACME-1", b"", position, cl_ord_id, order_attributes(BUY, quantity=quantity, price=price))
+    return Order(
+        "ACME",
+        "ACME-1",
+        route=b"",
+        position=position,
+        cl_ord_id=cl_ord_id,
+        attributes=order_attributes(BUY, quantity=quantity, price=price),
+    )
 
 
 SCALES = {"USD": 2, "ALFA": 0, "BETA": 0}

@@ -13,7 +13,16 @@ from docs.generators.figures import PUBLISHED, Machine, Part, Point, Run, Table
 from docs.generators.latency_plot import draw_latency
 from docs.generators.performance_pages import insert_figures, performance_pages
 
-RUN = Run("0123abcd", False, "2026-01-02T03:04:05Z", Machine("Z80", 2, 8, "3.11.2"), 0.1, 250, 1_900, True)
+RUN = Run(
+    commit="0123abcd",
+    dirty=False,
+    date="2026-01-02T03:04:05Z",
+    machine=Machine("Z80", 2, 8, "3.11.2"),
+    load_average=0.1,
+    sync_p50_us=250,
+    sync_p99_us=1_900,
+    default_options=True,
+)
 TABLE = Table("Title", ["Measure", "a", "b"], [["Rate", 12_791.4, None], ["Time", 1.234, "4.00 (overloaded)"]])
 PART = Part(RUN, 60, 0.0, [TABLE])
 

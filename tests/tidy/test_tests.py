@@ -20,15 +20,17 @@ def test_only_tests_of_the_benchmarks_import_them() -> None:
     assert [path for path in importers if not path.name.endswith("_benchmark.py")] == []
 
 
-def list_record_names() -> set[str]:
-    """Return the names of the product's structs, named tuples and dataclasses: the classes with fields."""
-    classes = (node for path in modules().values() for node in tree(path).body if isinstance(node, ast.ClassDef))
-    return {node.name for node in classes if any(isinstance(each, ast.AnnAssign) for each in node.body)}
+def is_record(node: ast.AST) -> bool:
+    """Return whether a statement defines a struct, named tuple or dataclass: a class with fields and no `__init__`."""
+    if not isinstance(node, ast.ClassDef):
+        return False
+    methods = [each.name for each in node.body if isinstance(each, ast.FunctionDef)]
+    return "__init__" not in methods and any(isinstance(each, ast.AnnAssign) for each in node.body)
 
 
 def test_no_record_is_built_from_a_long_row_of_unnamed_values() -> None:
     """Five positional arguments with a literal among them need keywords, or a builder of `tests/kit/records.py`."""
-    records = list_record_names()
+    records = {node.name for path in modules().values() for node in tree(path).body if is_record(node)}
     unexplained = [
         f"{path.relative_to(ROOT)}:{call.lineno}"
         for path in list_files("tests/*.py")

@@ -83,7 +83,7 @@ def test_rederivation_skips_other_streams_and_reports_the_cause() -> None:
 
     records = [record(0, "in", b"a"), record(1, "out", b"x"), record(2, "in", b"c"), record(3, "in", b"d")]
     assert list(rederive(Echo, records)) == [
-        Derived("user-1", "even", StreamPosition(0), b"1 a", Position(0)),
-        Derived("user-1", "even", StreamPosition(1), b"2 c", Position(2)),
-        Derived("user-1", "odd", StreamPosition(0), b"3 d", Position(3)),
+        Derived("user-1", "even", stream_position=StreamPosition(0), payload=b"1 a", cause=Position(0)),
+        Derived("user-1", "even", stream_position=StreamPosition(1), payload=b"2 c", cause=Position(2)),
+        Derived("user-1", "odd", stream_position=StreamPosition(0), payload=b"3 d", cause=Position(3)),
     ]

@@ -33,7 +33,9 @@ from tests.kit.symbol_partition import DAY, EmptyPartition, time_of
 HOUR = 3600
 MONDAY = 1_750_032_000
 """2025-06-16, in seconds UTC."""
-SCHEDULE = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 16 * HOUR, UTC)
+SCHEDULE = Schedule(
+    opening_auction=9 * HOUR, continuous=10 * HOUR, closing_auction=15 * HOUR, close=16 * HOUR, zone=UTC
+)
 
 
 class Venue(EmptyPartition):

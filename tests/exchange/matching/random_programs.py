@@ -655,10 +655,14 @@ class RandomProgram:
         zone = ZoneOffsets("Zone", offset, ((change, offset + self.choice.choice((-3600, 0, 3600))),))
         holiday = date(1970, 1, 1) + timedelta(today + self.choice.randrange(3))
         schedule = Schedule(
-            self.choice.choice((None, 0, 7200, 7200)), self.choice.choice((9000, 30_000)),
-            self.choice.choice((None, 50_000, 50_000)), self.choice.choice((54_400, 54_500, 86_399)), zone,
-            self.choice.choice((tuple(range(5)), tuple(range(7)), (2, 6))), (int(f"{holiday:%Y%m%d}"),),
-        )  # fmt: skip
+            opening_auction=self.choice.choice((None, 0, 7200, 7200)),
+            continuous=self.choice.choice((9000, 30_000)),
+            closing_auction=self.choice.choice((None, 50_000, 50_000)),
+            close=self.choice.choice((54_400, 54_500, 86_399)),
+            zone=zone,
+            weekdays=self.choice.choice((tuple(range(5)), tuple(range(7)), (2, 6))),
+            holidays=(int(f"{holiday:%Y%m%d}"),),
+        )
         return 0, "refdata", calendar_set(self.slow.day_end, schedule=schedule)
 
     def tick_at_deadline(self) -> Step:

@@ -316,7 +316,9 @@ def test_order_that_the_day_end_would_expire_starts_no_auction(
 def test_day_order_starts_an_auction_that_the_schedule_ends_before_the_day_end() -> None:
     venue = banded_venue()
     venue.set_time(14)
-    schedule = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 15 * HOUR + 60, UTC)
+    schedule = Schedule(
+        opening_auction=9 * HOUR, continuous=10 * HOUR, closing_auction=15 * HOUR, close=15 * HOUR + 60, zone=UTC
+    )
     venue.send("refdata", calendar_set(15 * HOUR + 120, initial=True, schedule=schedule))
     venue.order("A", SELL, 1, 110)
     venue.set_time(14.9)

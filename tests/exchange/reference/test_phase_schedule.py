@@ -16,7 +16,14 @@ def at(text: str) -> int:
 
 
 NEW_YORK = ZoneOffsets("America/New_York", -5 * HOUR, ((at("03-09 07:00") // 10**9, -4 * HOUR),))
-STOCKS = Schedule(9 * HOUR, 10 * HOUR, 15 * HOUR, 16 * HOUR, NEW_YORK, holidays=(20250311, 20250312))
+STOCKS = Schedule(
+    opening_auction=9 * HOUR,
+    continuous=10 * HOUR,
+    closing_auction=15 * HOUR,
+    close=16 * HOUR,
+    zone=NEW_YORK,
+    holidays=(20250311, 20250312),
+)
 SKIPPED_AUCTION = Schedule(
     opening_auction=2 * HOUR, continuous=3 * HOUR, closing_auction=None, close=23 * HOUR, zone=NEW_YORK, weekdays=(6,)
 )

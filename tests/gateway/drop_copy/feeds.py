@@ -75,7 +75,7 @@ def copy_at(
     reports: list[Message | None] | None = None,
 ) -> Message | None:
     """Return the drop copy that a session with this scope gets for a record, if any. News is not a drop copy."""
-    feed_state = DropCopyFeedState("DC", always(scope), False, b"", dialect)
+    feed_state = DropCopyFeedState("DC", always(scope), counts=False, state=b"", dialect=dialect)
     batch, *_ = feed_state.on_records(stream, position, [record], reports or [None], position)
     return next((message for message in batch.messages if message[0] != b"B"), None)
 

@@ -16,7 +16,7 @@ from tests.kit.wire import text
 
 def test_quarantined_record_is_reported_as_not_delivered() -> None:
     scopes = ScopeHistory([(5, Scope(frozenset(), accounts=frozenset({("HOUSE", "ACME")})))])
-    feed_state = DropCopyFeedState("DC", scopes, False, b"", Dialect.STRICT)
+    feed_state = DropCopyFeedState("DC", scopes, counts=False, state=b"", dialect=Dialect.STRICT)
     (batch,) = feed_state.on_records("sym-1/ACME", 6, [NotDelivered(40)], [None], 6)
     ((msg_type, body),) = batch.messages
     expected_text = "a quarantined record was skipped: an event may be missing"

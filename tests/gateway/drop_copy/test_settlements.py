@@ -25,7 +25,7 @@ NEWS = "148=CONTRACT_SETTLED|33=1|58=RAIN price 1.25 exec_id sym-1-90-3 time 202
 
 
 def test_settlement_is_sent_counted_and_resent() -> None:
-    feed_state = DropCopyFeedState("DC", always(ACCOUNT), True, b"", Dialect.STRICT)
+    feed_state = DropCopyFeedState("DC", always(ACCOUNT), counts=True, state=b"", dialect=Dialect.STRICT)
     (batch,) = feed_state.on_records(STREAM, 6, [SETTLED], [None], 6)
     (message,) = batch.messages
     assert (message[0], text(message[1])) == (b"B", f"627=1|628=sym-1/ACME|630=7|{NEWS}")
@@ -39,7 +39,9 @@ def test_settlement_is_sent_counted_and_resent() -> None:
 
 
 def test_settlement_before_the_scope_is_not_sent() -> None:
-    feed_state = DropCopyFeedState("DC", ScopeHistory([(TIME + 2000, WHOLE)]), True, b"", Dialect.STRICT)
+    feed_state = DropCopyFeedState(
+        "DC", ScopeHistory([(TIME + 2000, WHOLE)]), counts=True, state=b"", dialect=Dialect.STRICT
+    )
     assert feed_state.on_records(STREAM, 6, [SETTLED], [None], 6)[0].messages == []
 
 
@@ -48,7 +50,7 @@ def test_replay_by_appl_seq_num_has_the_settlement(later_dictionaries: ExtendedD
     assert "|1349=1|" in text(ack[1])
     assert text(news[1]) == f"97=Y|1180=sym-1/ACME|1181=1|1352=Y|{NEWS}"
     validate_extended(later_dictionaries, *news)
-    feed_state = DropCopyFeedState("DC", always(WHOLE), False, b"", Dialect.EXTENDED)
+    feed_state = DropCopyFeedState("DC", always(WHOLE), counts=False, state=b"", dialect=Dialect.EXTENDED)
     assert news[1] == b"97=Y\x01" + feed_state.render_resend(STREAM, 0, SETTLED, Dialect.EXTENDED, True)[1]
 
 

@@ -28,7 +28,9 @@ class Consumer:
         return cls(reader or PageReader(partial(open_local_history, data)), stored.epoch, stored.end)
 
     def read(self, first: int, stream: str | None = None, limit: int = 1000, last_time: int | None = None) -> Any:
-        page = self._reader.answer(PageQuery(self._settled, stream, first, 2**53, limit, last_time))
+        page = self._reader.answer(
+            PageQuery(settled=self._settled, stream=stream, first=first, end=2**53, limit=limit, last_time=last_time)
+        )
         return json.loads(msgspec.json.encode(page))
 
     def read_all(self, first: int, stream: str | None = None, limit: int = 1000) -> list[list[int]]:

@@ -34,7 +34,16 @@ def _describe_service(venue: Venue, process: str, service: str, end: int) -> Any
             replication = {
                 it: documents.ReplicationStatus("n1", {"n2": True, "n3": True}, 0) for it in venue.partitions
             }
-            return documents.IndexerStatus(partitions, {}, {}, [], replication, ready=True, name=process, now=_TIME)
+            return documents.IndexerStatus(
+                partitions=partitions,
+                appended={},
+                absorbed={},
+                replica_differences=[],
+                replication=replication,
+                ready=True,
+                name=process,
+                now=_TIME,
+            )
         case "committer":
             return documents.CommitterStatus([], documents.FollowerStatus(True, end, 10**10), ready=True)
         case "decoders" | "auditor":

@@ -47,11 +47,16 @@ def healthy_status(name: str, end: int) -> ProcessStatus:
     process = VENUE.processes[name]
     if "indexer" in process.services:
         return IndexerStatus(
-            [PartitionStatus(partition, 1, {"sequenced": end, "committed:1": end}) for partition in VENUE.partitions],
-            {"sym-1": {"tape": {"a": 5}}},
-            {},
-            [],
-            {partition: ReplicationStatus("n1", {"n2": True, "n3": True}, 100 * end) for partition in VENUE.partitions},
+            partitions=[
+                PartitionStatus(partition, 1, {"sequenced": end, "committed:1": end}) for partition in VENUE.partitions
+            ],
+            appended={"sym-1": {"tape": {"a": 5}}},
+            absorbed={},
+            replica_differences=[],
+            replication={
+                partition: ReplicationStatus("n1", {"n2": True, "n3": True}, 100 * end)
+                for partition in VENUE.partitions
+            },
             ready=True,
         )
     if "decoders" in process.services:

@@ -38,7 +38,23 @@ HINT = "--all shows every check, partition, decoder and session"
 
 
 def build_status(**fields: Any) -> VenueStatus:
-    return VenueStatus(**asdict(VenueStatus([], [], [], {}, [], [], [], [], [], Health("ok", ()))) | fields)
+    return VenueStatus(
+        **asdict(
+            VenueStatus(
+                processes=[],
+                partitions=[],
+                decoders=[],
+                installed_versions={},
+                clocks=[],
+                sessions=[],
+                halted=[],
+                history=[],
+                rejected_logons=[],
+                health=Health("ok", ()),
+            )
+        )
+        | fields
+    )
 
 
 def show(status: VenueStatus, shows_all: bool = False) -> list[str]:

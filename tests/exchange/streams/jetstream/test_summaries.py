@@ -27,7 +27,9 @@ INDEXERS = ("a", "b", "c", "d")
 
 def summary(indexer: str, sequence: int, count: int = 0, series: str = "", **differences: int) -> Summary:
     partition = PartitionStatus("sym-1", 1, {"sequenced": sequence})
-    return Summary(indexer, series, sequence, partition, {"tape": {"a": count}}, {}, differences)
+    return Summary(
+        indexer, series, sequence, partition, appended={"tape": {"a": count}}, absorbed={}, differences=differences
+    )
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
