@@ -45,19 +45,15 @@ def generate_inputs() -> Inputs:
     page.put("refdata", encode(instrument_set("ALFA", (1, 2, 1, 0), 50)))
     page.put("refdata", encode(participant_set("ACME")))
     for number in range(PAGE + 2):
-        page.put(
-            "orders/ACME/ACME-1",
-            encode(
-                new_order(
-                    f"C{number}",
-                    Side.BUY,
-                    quantity=1,
-                    price=100,
-                    time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL,
-                    msg_seq_num=number + 1,
-                )
-            ),
+        order = new_order(
+            f"C{number}",
+            Side.BUY,
+            quantity=1,
+            price=100,
+            time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL,
+            msg_seq_num=number + 1,
         )
+        page.put("orders/ACME/ACME-1", encode(order))
     now = page.records[0].event_time  # a constant time compresses better
     orders = [
         record._replace(event_time=now, sequencing_time=now) for record in page.records if record.stream != "tape"

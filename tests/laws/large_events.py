@@ -112,19 +112,17 @@ class ControlledVenue:
         **options: Any,
     ) -> None:  # fmt: skip
         order_type = STOP_LIMIT if "stop_price" in options else LIMIT if price else MARKET
-        self.send(
-            name,
-            new_order(
-                f"C{self._positions['sym-1']}",
-                side,
-                quantity=lots,
-                price=price,
-                symbol=symbol,
-                order_type=order_type,
-                time_in_force=time_in_force,
-                options=OrderOptions(**options) if options else None,
-            ),
+        order = new_order(
+            f"C{self._positions['sym-1']}",
+            side,
+            quantity=lots,
+            price=price,
+            symbol=symbol,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            options=OrderOptions(**options) if options else None,
         )
+        self.send(name, order)
 
     def send(self, name: str, record: Any) -> None:
         self.put(f"orders/{name}/{name}-1", record)

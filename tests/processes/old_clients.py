@@ -124,12 +124,8 @@ async def control_market(admin: Recorder) -> None:
 
 async def use_ledger(ledger: Recorder) -> None:
     outcome = await ledger.submit(Deposit("ACME", "1", "USD"), "wire-1")
-    assert [
-        it.status
-        for it in await ledger.submit_batch(
-            [PlaceHold("hold-1", source="ACME", target="BOLT", amount="1", asset="USD")]
-        )
-    ] == ["ok"]
+    hold = PlaceHold("hold-1", source="ACME", target="BOLT", amount="1", asset="USD")
+    assert [it.status for it in await ledger.submit_batch([hold])] == ["ok"]
     assert [await ledger.get_transaction(outcome.transaction)] == await ledger.find_transactions("wire-1")
     assert (await ledger.get_balances("ACME")).balances["USD"].held == "1.00"
     await ledger.get_statement(datetime.now(UTC).date())

@@ -50,18 +50,16 @@ class Market(EmptyPartition):
     def order(self, side: int, quantity: int, price: int, time_in_force: int = DAY, min_qty: int = 0) -> int:
         """Enter a limit order for ALFA and return its position."""
         options = OrderOptions(min_qty) if min_qty else None
-        self.put(
-            STREAM,
-            new_order(
-                f"C{self.next_position}",
-                side,
-                quantity=quantity,
-                price=price,
-                time_in_force=time_in_force,
-                options=options,
-                msg_seq_num=self.next_position,
-            ),
+        order = new_order(
+            f"C{self.next_position}",
+            side,
+            quantity=quantity,
+            price=price,
+            time_in_force=time_in_force,
+            options=options,
+            msg_seq_num=self.next_position,
         )
+        self.put(STREAM, order)
         return self.next_position - 1
 
     def operator_cancel(self, position: int) -> None:

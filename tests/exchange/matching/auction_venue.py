@@ -62,18 +62,16 @@ class Venue(EmptyPartition):
     ) -> list[str]:
         order_type = (2 if price else 1) + (2 if "stop_price" in terms else 0)
         options = OrderOptions(**terms) if terms else None
-        return self.send(
-            stream_of(name),
-            new_order(
-                name,
-                side,
-                quantity=quantity,
-                price=price,
-                order_type=order_type,
-                time_in_force=time_in_force,
-                options=options,
-            ),
+        order = new_order(
+            name,
+            side,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            options=options,
         )
+        return self.send(stream_of(name), order)
 
     def cancel(self, name: str, side: int) -> list[str]:
         return self.send(stream_of(name), cancel_order(f"{name}-", orig_cl_ord_id=name, side=side))
@@ -82,19 +80,17 @@ class Venue(EmptyPartition):
         self, name: str, side: int, order_type: int, time_in_force: int, quantity: int, price: int | None, **terms: Any
     ) -> list[str]:
         options = OrderOptions(**terms) if terms else None
-        return self.send(
-            stream_of(name),
-            replace_order(
-                f"{name}+",
-                orig_cl_ord_id=name,
-                side=side,
-                quantity=quantity,
-                price=price,
-                order_type=order_type,
-                time_in_force=time_in_force,
-                options=options,
-            ),
+        request = replace_order(
+            f"{name}+",
+            orig_cl_ord_id=name,
+            side=side,
+            quantity=quantity,
+            price=price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            options=options,
         )
+        return self.send(stream_of(name), request)
 
     def set_phase(self, name: str, duration_s: int = 0, symbol: str | None = "ALFA") -> list[str]:
         return self.send("operator", phase_set(TradingPhase[name], symbol=symbol, duration_s=duration_s, who="ana"))

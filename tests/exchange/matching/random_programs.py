@@ -294,21 +294,19 @@ class RandomProgram:
         elif quantity > 0 and self.one_in(100):
             options = structs.replace(options, min_qty=self.choice.choice((1, quantity + 1)))
         account = self.choice.choice((None, "HOUSE"))
-        return self.request_step(
-            session,
-            new_order(
-                self.cl_ord_id(session),
-                side,
-                quantity=quantity,
-                price=price,
-                symbol=symbol,
-                order_type=order_type,
-                time_in_force=time_in_force,
-                account=account,
-                options=None if options == NO_TERMS else options,
-                **self.sequence_numbers,
-            ),
+        order = new_order(
+            self.cl_ord_id(session),
+            side,
+            quantity=quantity,
+            price=price,
+            symbol=symbol,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            account=account,
+            options=None if options == NO_TERMS else options,
+            **self.sequence_numbers,
         )
+        return self.request_step(session, order)
 
     def uses(self, feature: str) -> bool:
         return self.choice.randrange(10) < 10 * self.features[feature]
@@ -424,17 +422,15 @@ class RandomProgram:
 
     def cancel(self) -> Step:
         session, _, (cl_ord_id, orig_cl_ord_id, order_position), (symbol, side) = self.target()
-        return self.request_step(
-            session,
-            cancel_order(
-                cl_ord_id,
-                orig_cl_ord_id=orig_cl_ord_id,
-                order_position=order_position,
-                symbol=symbol,
-                side=side,
-                **self.sequence_numbers,
-            ),
+        request = cancel_order(
+            cl_ord_id,
+            orig_cl_ord_id=orig_cl_ord_id,
+            order_position=order_position,
+            symbol=symbol,
+            side=side,
+            **self.sequence_numbers,
         )
+        return self.request_step(session, request)
 
     def replace(self) -> Step:
         session, order, (cl_ord_id, orig_cl_ord_id, order_position), (symbol, side) = self.target()
@@ -459,23 +455,21 @@ class RandomProgram:
             order_type, time_in_force = self.choice.choice((MARKET, LIMIT, STOP, 5)), self.choice.randrange(9)
             new_price = self.choice.choice((None, 0, 100))
             total = self.choice.choice((-1, 0, 1, LARGEST_ORDER, LARGEST_ORDER + 1))
-        return self.request_step(
-            session,
-            replace_order(
-                cl_ord_id,
-                orig_cl_ord_id=orig_cl_ord_id,
-                order_position=order_position,
-                symbol=symbol,
-                side=side,
-                quantity=total,
-                price=new_price,
-                order_type=order_type,
-                time_in_force=time_in_force,
-                account=account,
-                options=options,
-                **self.sequence_numbers,
-            ),
+        request = replace_order(
+            cl_ord_id,
+            orig_cl_ord_id=orig_cl_ord_id,
+            order_position=order_position,
+            symbol=symbol,
+            side=side,
+            quantity=total,
+            price=new_price,
+            order_type=order_type,
+            time_in_force=time_in_force,
+            account=account,
+            options=options,
+            **self.sequence_numbers,
         )
+        return self.request_step(session, request)
 
     def refuse_replace(self) -> Step:
         """Return a replace that the gateway has not passed on, with its terms or without."""
@@ -488,17 +482,15 @@ class RandomProgram:
     def request_status(self) -> Step:
         session, _, (_, cl_ord_id, order_position), (symbol, side) = self.target()
         request_id = self.choice.choice((None, "Q1"))
-        return self.request_step(
-            session,
-            status_request(
-                cl_ord_id,
-                request_id=request_id,
-                order_position=order_position,
-                symbol=symbol,
-                side=side,
-                **self.sequence_numbers,
-            ),
+        request = status_request(
+            cl_ord_id,
+            request_id=request_id,
+            order_position=order_position,
+            symbol=symbol,
+            side=side,
+            **self.sequence_numbers,
         )
+        return self.request_step(session, request)
 
     def request_scoped_status(self) -> Step:
         """Return a scoped status request, for orders inside or outside the scope."""
@@ -558,17 +550,14 @@ class RandomProgram:
             ages = [min(sent_at, self.now) - canceled_at + more for more in (-1, 0, 1)]
         orig_sending_time = None if self.one_in(4) else sent_at - max(0, self.choice.choice(ages))
         poss_resend, stale_after = self.one_in(2), self.choice.choice((0, SECOND))
-        return (
-            0,
-            stream,
-            poss_dup_request(
-                request,
-                orig_sending_time=orig_sending_time,
-                sending_time=sent_at,
-                stale_after=stale_after,
-                poss_resend=poss_resend,
-            ),
+        resent = poss_dup_request(
+            request,
+            orig_sending_time=orig_sending_time,
+            sending_time=sent_at,
+            stale_after=stale_after,
+            poss_resend=poss_resend,
         )
+        return (0, stream, resent)
 
     def send_mass_request(self) -> Step:
         session = self.choice.choice(SESSIONS)
@@ -731,19 +720,16 @@ class RandomProgram:
         if amount < 0:
             return 0, "credit", revoke_budget(account, amount=str(-amount), asset=asset, request=request)
         is_short = self.is_short_of_cash or self.one_in(2)
-        return (
-            0,
-            "credit",
-            grant_budget(
-                account,
-                amount=str(amount) if amount else 0,
-                asset=asset,
-                scale=SCALES[asset],
-                request=request,
-                is_short=is_short,
-                is_frozen=is_short and self.one_in(20),
-            ),
+        grant = grant_budget(
+            account,
+            amount=str(amount) if amount else 0,
+            asset=asset,
+            scale=SCALES[asset],
+            request=request,
+            is_short=is_short,
+            is_frozen=is_short and self.one_in(20),
         )
+        return (0, "credit", grant)
 
     def plan_auction(self) -> Step:
         """Start an auction in which the price may rise beyond the funds of a market buy."""
@@ -881,20 +867,17 @@ class RandomProgram:
         """Return a GTC order of CRUX in ALFA, which is a stop-limit order if it has a stop price."""
         order_type, options = (STOP_LIMIT, OrderOptions(stop_price=stop_price)) if stop_price else (LIMIT, None)
         cl_ord_id = f"P{self.position}-{side}-{lots}-{price}-{stop_price}"
-        return (
-            0,
-            order_stream("CRUX", "CRUX-1"),
-            new_order(
-                cl_ord_id,
-                side,
-                quantity=lots,
-                price=price,
-                order_type=order_type,
-                time_in_force=GTC,
-                options=options,
-                **self.sequence_numbers,
-            ),
+        order = new_order(
+            cl_ord_id,
+            side,
+            quantity=lots,
+            price=price,
+            order_type=order_type,
+            time_in_force=GTC,
+            options=options,
+            **self.sequence_numbers,
         )
+        return (0, order_stream("CRUX", "CRUX-1"), order)
 
     def plan_extension(self) -> Step:
         """Cross an auction's book at an extreme price, and end the auction in one of the ways that there are."""
@@ -1047,11 +1030,10 @@ class RandomProgram:
             known = [cl_ord_id for cl_ord_id, _ in self.slow.used["ACME"].all()[-60:]]
             ids = sorted({*known, *(f"N{self.position + offset}" for offset in range(-10, 10))})
             ids = self.choice.sample(ids, 8)
-            return (
-                0,
-                "moved-orders",
-                ClOrdIdsMoved(symbol, source="sym-2", participant="ACME", orders=tuple(ids[:5]), others=tuple(ids[5:])),
+            moved = ClOrdIdsMoved(
+                symbol, source="sym-2", participant="ACME", orders=tuple(ids[:5]), others=tuple(ids[5:])
             )
+            return (0, "moved-orders", moved)
         if draw == 5 and self.has_closings and self.one_in(3):
             return 0, "refdata", (ResultAnnounced, PaymentHeld)[self.position % 2](symbol, "0.5", self.now + SECOND)
         if draw == 6 and symbol in self.slow.announced:

@@ -177,17 +177,15 @@ class Trial(SymbolPartition):
 
     def _grant(self, asset: str, amount: int, participant: str = "DUNE") -> None:
         granted = exact(amount, asset)
-        self.put(
-            "credit",
-            grant_budget(
-                participant,
-                amount=granted,
-                asset=asset,
-                scale=SCALES[asset],
-                request=self.next_position,
-                is_short=not amount,
-            ),
+        grant = grant_budget(
+            participant,
+            amount=granted,
+            asset=asset,
+            scale=SCALES[asset],
+            request=self.next_position,
+            is_short=not amount,
         )
+        self.put("credit", grant)
 
     def _build_order(self, cl_ord_id: str, quantity: int, price: int, peak: int = PEAK) -> Any:
         order_type, time_in_force = KINDS[self._way.kind]

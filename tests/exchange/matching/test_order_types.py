@@ -53,18 +53,10 @@ def send(
 ) -> list[Any]:  # fmt: skip
     """Send an order for ALFA. The first letter of its name selects the participant."""
     terms = OrderOptions(**options) if options else None
-    return market.put(
-        stream_of(name),
-        new_order(
-            name,
-            side,
-            quantity=quantity,
-            price=price,
-            order_type=order_type,
-            time_in_force=time_in_force,
-            options=terms,
-        ),
+    order = new_order(
+        name, side, quantity=quantity, price=price, order_type=order_type, time_in_force=time_in_force, options=terms
     )
+    return market.put(stream_of(name), order)
 
 
 def amend(

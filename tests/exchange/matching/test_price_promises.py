@@ -256,19 +256,17 @@ class Flow:
     def send_order(self, order: SentOrder, time_in_force: int, stop_price: int = 0) -> None:
         order.is_waiting_stop = stop_price > 0
         options = OrderOptions(stop_price=stop_price) if stop_price else None
-        self.send(
-            order,
-            new_order(
-                order.cl_ord_id,
-                order.side,
-                quantity=order.total,
-                price=order.price,
-                order_type=order.order_type,
-                time_in_force=time_in_force,
-                options=options,
-                sequence_index=SEQ_INDEX,
-            ),
+        request = new_order(
+            order.cl_ord_id,
+            order.side,
+            quantity=order.total,
+            price=order.price,
+            order_type=order.order_type,
+            time_in_force=time_in_force,
+            options=options,
+            sequence_index=SEQ_INDEX,
         )
+        self.send(order, request)
 
     def build_ladder(self) -> None:
         """Enter bids and sell stops 3 % apart, so that each stop sets off the next."""

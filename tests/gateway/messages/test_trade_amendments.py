@@ -32,11 +32,8 @@ class Venue(SansIoVenue):
         cause, number = map(int, pick(fill, 527 if "|527=" in fill else 17).replace("T", "").split("-")[2:])
         if "|527=" not in fill:  # FIX 4.2 has no trade ID. The taker's fills have the ordinals 2, 4 and so on.
             number //= 2
-        self.sequence(
-            "sym-1",
-            "operator",
-            encode(amend_trade(cause, trade_number=number, price=price, quantity=quantity, who="ops", why="test")),
-        )
+        command = amend_trade(cause, trade_number=number, price=price, quantity=quantity, who="ops", why="test")
+        self.sequence("sym-1", "operator", encode(command))
         (report,) = self.receive("CL1")
         validate_report(report, BY_BEGIN_STRING[self._begin_string])
         return report

@@ -85,16 +85,10 @@ def list_checkpoints() -> list[Checkpoint]:
 
 
 def _order(number: int) -> bytes:
-    return encode(
-        new_order(
-            f"C{number}",
-            Side.BUY,
-            quantity=5,
-            price=1050,
-            time_in_force=TimeInForce.GOOD_TILL_CANCEL,
-            msg_seq_num=number,
-        )
+    order = new_order(
+        f"C{number}", Side.BUY, quantity=5, price=1050, time_in_force=TimeInForce.GOOD_TILL_CANCEL, msg_seq_num=number
     )
+    return encode(order)
 
 
 def apply_retention(history: str, segments: int) -> None:

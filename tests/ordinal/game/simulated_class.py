@@ -99,18 +99,17 @@ class SimulatedRound:
     def trade(self, buyer: str, seller: str, price: float, quantity: int) -> None:
         """Record a trade, as between two friends whose orders have found each other."""
         time = _START + timedelta(seconds=self.second)
-        self.trades.append(
-            ClearedTrade(
-                "trade",
-                trade_id="",
-                time=time,
-                symbol="",
-                price=Decimal(price),
-                quantity=Decimal(quantity),
-                buyer=buyer,
-                seller=seller,
-            )
+        trade = ClearedTrade(
+            "trade",
+            trade_id="",
+            time=time,
+            symbol="",
+            price=Decimal(price),
+            quantity=Decimal(quantity),
+            buyer=buyer,
+            seller=seller,
         )
+        self.trades.append(trade)
         self._positions.update({buyer: quantity, seller: -quantity})
         self.price = price
 

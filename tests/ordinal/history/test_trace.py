@@ -52,11 +52,10 @@ def order(seq_num: int, cl_ord_id: str, side: Side, quantity: int, symbol: str =
 
 
 def replace(seq_num: int, cl_ord_id: str, orig_cl_ord_id: str, quantity: int) -> bytes:
-    return encode(
-        replace_order(
-            cl_ord_id, orig_cl_ord_id=orig_cl_ord_id, side=SELL, quantity=quantity, price=1050, msg_seq_num=seq_num
-        )
+    request = replace_order(
+        cl_ord_id, orig_cl_ord_id=orig_cl_ord_id, side=SELL, quantity=quantity, price=1050, msg_seq_num=seq_num
     )
+    return encode(request)
 
 
 ORDERS: Writes = [
@@ -70,7 +69,7 @@ ORDERS: Writes = [
         [encode(cancel_order("A4", orig_cl_ord_id="A1", side=SELL, msg_seq_num=4))],
     ),  # 11: by an old ClOrdID
     ("sym-1", ACME, None, [encode(status_request("A3", request_id="S1", side=SELL, msg_seq_num=5))]),  # 12
-    ("sym-1", ACME, None, [encode(status_request("A3", request_id="S2", msg_seq_num=6))]),  # 13: the wrong side
+    ("sym-1", ACME, None, [encode(status_request("A3", request_id="S2", side=BUY, msg_seq_num=6))]),  # 13: wrong side
     ("sym-1", BOLT, None, [encode(cancel_order("B2", orig_cl_ord_id="A1", msg_seq_num=2))]),  # 14: BOLT's own A1
     ("sym-1", "operator", None, [encode(CancelOnBehalf(6, "ops", "asked"))]),  # 16
     (

@@ -140,11 +140,8 @@ class ContractVenue(CreditVenue):
     def amend(
         self, trade: Trade, price: str | None = None, quantity: str | None = "0", partition: str = "sym-1"
     ) -> None:
-        self.put(
-            partition,
-            "operator",
-            amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity, who="ada"),
-        )
+        command = amend_trade(trade.cause, trade_number=trade.number, price=price, quantity=quantity, who="ada")
+        self.put(partition, "operator", command)
 
     def execute(self, operation: Operation) -> str:
         """Submit an operation, and return the name of its status."""

@@ -67,11 +67,10 @@ class LogWriter:
         """Append records to a stream in one message."""
         token = self.fold.streams.get(stream, StreamFold()).fencing_token
         first = StreamPosition(self.fold.end_of(stream))
-        await self.send(
-            Append(
-                self.fold.partition, stream, first, fencing_token=token, tag=None, runs=[(LogTimeNs(7), list(payloads))]
-            )
+        append = Append(
+            self.fold.partition, stream, first, fencing_token=token, tag=None, runs=[(LogTimeNs(7), list(payloads))]
         )
+        await self.send(append)
 
     async def fill(self, stream: str, count: int, size: int) -> None:
         """Append `count` messages with a record of `size` bytes each, and then an index entry."""

@@ -158,16 +158,15 @@ class Trial:
         for _ in range(count):
             state = self.server.fold.streams.get(stream, StreamFold())
             runs = [(LogTimeNs(7), [b"%d" % state.end])]
-            self.server.write(
-                Append(
-                    PARTITION,
-                    stream,
-                    first=StreamPosition(state.end),
-                    fencing_token=state.fencing_token,
-                    tag=None,
-                    runs=runs,
-                )
+            append = Append(
+                PARTITION,
+                stream,
+                first=StreamPosition(state.end),
+                fencing_token=state.fencing_token,
+                tag=None,
+                runs=runs,
             )
+            self.server.write(append)
 
     async def claim(self, client: JetStreamClient, stream: str, token: int = NEXT_TOKEN) -> Writer:
         self.writers.append(Writer(self.server, await client.claim(PARTITION, stream, token, preempts=True)))

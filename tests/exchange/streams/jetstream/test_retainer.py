@@ -131,16 +131,15 @@ async def test_fenced_record_is_not_read_in_place_of_a_removed_one(venue: Venue)
         await venue.write_blocks("sym-1", "tape", 1)
         await venue.write_blocks("sym-1", "other", 1)
         await venue.retain()
-        await writer.send(
-            Append(
-                "sym-1",
-                stream="tape",
-                first=StreamPosition(1),
-                fencing_token=0,
-                tag=None,
-                runs=[(LogTimeNs(1), [b"fenced"])],
-            )
+        append = Append(
+            "sym-1",
+            stream="tape",
+            first=StreamPosition(1),
+            fencing_token=0,
+            tag=None,
+            runs=[(LogTimeNs(1), [b"fenced"])],
         )
+        await writer.send(append)
         with pytest.raises(HistoryRemovedError):
             await client.read_stream("sym-1", "tape", StreamPosition(1))
 

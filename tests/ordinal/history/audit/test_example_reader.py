@@ -27,11 +27,8 @@ def test_reader_knows_every_kind_on_the_tape() -> None:
 async def amend(market: Market, partition: str, index: int, quantity: str) -> None:
     tape = (decode_tape(record.payload) for record in open_local_history(market.data).stream_records(partition, "tape"))
     trade = [record for record in tape if isinstance(record, Trade)][index]
-    await market.send(
-        partition,
-        "operator",
-        amend_trade(trade.cause, trade_number=trade.number, quantity=quantity, who="ada", why="error"),
-    )
+    command = amend_trade(trade.cause, trade_number=trade.number, quantity=quantity, who="ada", why="error")
+    await market.send(partition, "operator", command)
 
 
 async def test_volumes_follow_trading_days_busts_and_corrections(tmp_path_factory: pytest.TempPathFactory) -> None:

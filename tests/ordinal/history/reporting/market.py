@@ -115,22 +115,19 @@ class Market:
         """Enter a limit order such as `BUY 10 ALFA 990`, in lots and ticks."""
         side, quantity, symbol, price = terms.split()
         self._count += 1
-        await self.request(
-            session,
-            symbol,
-            new_order(
-                cl_ord_id,
-                Side[side],
-                quantity=int(quantity),
-                price=int(price),
-                symbol=symbol,
-                time_in_force=time_in_force,
-                account=account,
-                units=INSTRUMENTS[_PARTITIONS[symbol]].instrument.units,
-                sequence_index=0,
-                msg_seq_num=self._count,
-            ),
+        order = new_order(
+            cl_ord_id,
+            Side[side],
+            quantity=int(quantity),
+            price=int(price),
+            symbol=symbol,
+            time_in_force=time_in_force,
+            account=account,
+            units=INSTRUMENTS[_PARTITIONS[symbol]].instrument.units,
+            sequence_index=0,
+            msg_seq_num=self._count,
         )
+        await self.request(session, symbol, order)
 
     async def run(self, command: str, *options: str) -> tuple[int, str, str]:
         """Run a command, to which the venue appears stopped. Return the exit code, stdout and stderr."""

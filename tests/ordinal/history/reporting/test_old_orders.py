@@ -64,11 +64,8 @@ async def test_ended_orders_cost_no_later_history_and_show_amendments(market: Ma
         await market.order("ACME-1", "rejected", "BUY 0 ALFA 900")
         await market.order("ACME-1", "expired", "BUY 1 ALFA 900")
         await market.order("ACME-1", "replaced", "BUY 1 ALFA 900")
-        await market.request(
-            "ACME-1",
-            "ALFA",
-            replace_order("R", orig_cl_ord_id="replaced", quantity=2, price=900, sequence_index=0, msg_seq_num=20),
-        )
+        request = replace_order("R", orig_cl_ord_id="replaced", quantity=2, price=900, sequence_index=0, msg_seq_num=20)
+        await market.request("ACME-1", "ALFA", request)
         await market.request("ACME-1", "ALFA", cancel_order("C", orig_cl_ord_id="R", sequence_index=0, msg_seq_num=21))
         ids = {name: find_id(market, name) for name in ("maker", "taker", "rejected", "expired", "replaced")}
         cause = int(ids["taker"].removeprefix("sym-1-"))
@@ -131,11 +128,8 @@ async def test_request_that_precedes_the_restatement_of_its_order_is_not_skipped
         market.is_lagging = True
         await market.tick("2030-01-03T22:00:00")
         market.is_lagging = False
-        await market.request(
-            "ACME-1",
-            "ALFA",
-            replace_order("R", orig_cl_ord_id="A", quantity=2, price=900, sequence_index=0, msg_seq_num=20),
-        )
+        request = replace_order("R", orig_cl_ord_id="A", quantity=2, price=900, sequence_index=0, msg_seq_num=20)
+        await market.request("ACME-1", "ALFA", request)
         await market.request("ACME-1", "ALFA", cancel_order("C", orig_cl_ord_id="R", sequence_index=0, msg_seq_num=21))
     kinds, _ = await trace(market, "sym-1-6")
     assert kinds == "new_order order_accepted replace_order order_restated order_replaced cancel_order order_canceled"

@@ -376,16 +376,10 @@ def test_checkpoints_and_tapes_give_the_same_candles(market: Market, seed: int) 
             causes.append(market.trade(second, *sorted(random.sample(range(100, 120), 2))))
         elif event == "amend":
             price, quantity = random.choice([(None, "0"), ("1.30", None), ("0.90", None)])
-            market.put(
-                "operator",
-                amend_trade(
-                    random.choice(causes),
-                    trade_number=random.choice([1, 2]),
-                    price=price,
-                    quantity=quantity,
-                    why="error",
-                ),
+            command = amend_trade(
+                random.choice(causes), trade_number=random.choice([1, 2]), price=price, quantity=quantity, why="error"
             )
+            market.put("operator", command)
         elif event == "move":
             home = "sym-2" if home == "sym-1" else "sym-1"
             market.move(market.second + 1, home, random.choice([UNITS, (1, 3, 1, 0)]))
