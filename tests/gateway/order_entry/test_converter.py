@@ -43,7 +43,7 @@ ENTRY = RequestConverter(
     {"sym-1": Reference(ALFA=UNITS, BETA=ALL_UNITS["BETA"]), "sym-2": Reference(GAMA=ALL_UNITS["GAMA"])}
 )
 NUMBERS = "; allowed: above 0, at most 18 digits"
-NUMBERS = {"sequence_index": 7, "msg_seq_num": 5}
+SEQ_NUMS = {"sequence_index": 7, "msg_seq_num": 5}
 """The sequence numbers of every message in these tests."""
 
 
@@ -65,48 +65,50 @@ def without(tag: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **NUMBERS)),
-        ({"1": "acc"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, account="acc", **NUMBERS)),
+        ({}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **SEQ_NUMS)),
+        ({"1": "acc"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, account="acc", **SEQ_NUMS)),
         (
             {"54": "2", "59": "1"},
             "sym-1",
-            new_order("A1", Side.SELL, quantity=10, price=990, time_in_force=TimeInForce.GOOD_TILL_CANCEL, **NUMBERS),
+            new_order("A1", Side.SELL, quantity=10, price=990, time_in_force=TimeInForce.GOOD_TILL_CANCEL, **SEQ_NUMS),
         ),
-        ({"59": "0"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **NUMBERS)),
+        ({"59": "0"}, "sym-1", new_order("A1", Side.BUY, quantity=10, price=990, **SEQ_NUMS)),
         (
             {"59": "3", "44": "9.9"},
             "sym-1",
-            new_order("A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL, **NUMBERS),
+            new_order(
+                "A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.IMMEDIATE_OR_CANCEL, **SEQ_NUMS
+            ),
         ),
         (
             {"59": "4"},
             "sym-1",
-            new_order("A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.FILL_OR_KILL, **NUMBERS),
+            new_order("A1", Side.BUY, quantity=10, price=990, time_in_force=TimeInForce.FILL_OR_KILL, **SEQ_NUMS),
         ),
         (
             {"40": "1", "44": "0"},
             "sym-1",
-            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **NUMBERS),
+            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **SEQ_NUMS),
         ),
         (
             {"40": "1", "44": "0.00"},
             "sym-1",
-            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **NUMBERS),
+            new_order("A1", Side.BUY, quantity=10, order_type=OrderType.MARKET, **SEQ_NUMS),
         ),
         (
             {"55": "BETA", "44": "9.95", "38": "2.5"},
             "sym-1",
-            new_order("A1", Side.BUY, quantity=25, price=199, symbol="BETA", units=ALL_UNITS["BETA"], **NUMBERS),
+            new_order("A1", Side.BUY, quantity=25, price=199, symbol="BETA", units=ALL_UNITS["BETA"], **SEQ_NUMS),
         ),
         (
             {"55": "GAMA", "44": "7", "38": "30"},
             "sym-2",
-            new_order("A1", Side.BUY, quantity=3, price=7, symbol="GAMA", units=ALL_UNITS["GAMA"], **NUMBERS),
+            new_order("A1", Side.BUY, quantity=3, price=7, symbol="GAMA", units=ALL_UNITS["GAMA"], **SEQ_NUMS),
         ),
         (
             {"11": "l\x92\xe9", "1": "\xe2\x82\xac"},
             "sym-1",
-            new_order("l\x92\xe9", Side.BUY, quantity=10, price=990, account="\xe2\x82\xac", **NUMBERS),
+            new_order("l\x92\xe9", Side.BUY, quantity=10, price=990, account="\xe2\x82\xac", **SEQ_NUMS),
         ),
     ],
 )
@@ -151,7 +153,7 @@ def test_invalid_order_goes_to_the_home_partition(
     partition, record = convert("D", fields | {"1": "acc"})
     assert partition == "sym-9"
     assert replace(record, amounts=b"") == invalid_order(
-        "A1", reject_reason, detail=detail, symbol=fields["55"], account="acc", **NUMBERS
+        "A1", reject_reason, detail=detail, symbol=fields["55"], account="acc", **SEQ_NUMS
     )
 
 
@@ -188,7 +190,7 @@ def test_cancel_is_routed_by_order_id_and_otherwise_by_symbol(
     assert convert("F", fields) == (
         partition,
         cancel_order(
-            "C1", orig_cl_ord_id="A1", order_position=position, symbol=fields["55"], side=Side.SELL, **NUMBERS
+            "C1", orig_cl_ord_id="A1", order_position=position, symbol=fields["55"], side=Side.SELL, **SEQ_NUMS
         ),
     )
 
@@ -209,7 +211,7 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
                 order_position=position,
                 symbol="\xd6MEGA",
                 side=Side.SELL,
-                **NUMBERS,
+                **SEQ_NUMS,
             ),
         )
 
@@ -217,7 +219,7 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **NUMBERS)),
+        ({}, "sym-1", replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **SEQ_NUMS)),
         (
             {"1": "acc", "59": "0", "37": "sym-1-41"},
             "sym-1",
@@ -229,7 +231,7 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
                 price=990,
                 time_in_force=TimeInForce.DAY,
                 account="acc",
-                **NUMBERS,
+                **SEQ_NUMS,
             ),
         ),
         (
@@ -243,13 +245,13 @@ def test_cancel_of_an_unknown_symbol_is_routed_by_order_id_or_to_the_home_partit
                 price=7,
                 time_in_force=TimeInForce.GOOD_TILL_CANCEL,
                 units=ALL_UNITS["GAMA"],
-                **NUMBERS,
+                **SEQ_NUMS,
             ),
         ),
         (
             {"37": "sym-7-41"},
             "sym-1",
-            replace_order("C1", orig_cl_ord_id="A1", order_position=NO_ORDER, quantity=10, price=990, **NUMBERS),
+            replace_order("C1", orig_cl_ord_id="A1", order_position=NO_ORDER, quantity=10, price=990, **SEQ_NUMS),
         ),
     ],
 )
@@ -260,7 +262,7 @@ def test_replace_is_routed_like_a_cancel_and_leaves_omitted_fields_unset(
 
 
 def test_replace_names_its_units_if_its_order_id_is_from_another_partition() -> None:
-    replace = replace_order("C1", orig_cl_ord_id="A1", order_position=41, quantity=10, price=990, **NUMBERS)
+    replace = replace_order("C1", orig_cl_ord_id="A1", order_position=41, quantity=10, price=990, **SEQ_NUMS)
     assert convert("G", REPLACE | {"37": "sym-2-41"}) == ("sym-2", replace)
 
 
@@ -287,7 +289,7 @@ def test_invalid_replace_goes_to_the_partition_of_its_order(
             detail=detail,
             order_position=position,
             symbol=fields["55"],
-            **NUMBERS,
+            **SEQ_NUMS,
         )
         assert convert("G", fields | order_id) == (where, record)
 
@@ -295,20 +297,24 @@ def test_invalid_replace_goes_to_the_partition_of_its_order(
 @pytest.mark.parametrize(
     ("changes", "partition", "record"),
     [
-        ({}, "sym-1", status_request("A1", **NUMBERS)),
-        ({"790": "Q1", "37": "sym-1-41"}, "sym-1", status_request("A1", request_id="Q1", order_position=41, **NUMBERS)),
-        ({"55": "GAMA", "54": "2"}, "sym-2", status_request("A1", symbol="GAMA", side=Side.SELL, **NUMBERS)),
+        ({}, "sym-1", status_request("A1", **SEQ_NUMS)),
+        (
+            {"790": "Q1", "37": "sym-1-41"},
+            "sym-1",
+            status_request("A1", request_id="Q1", order_position=41, **SEQ_NUMS),
+        ),
+        ({"55": "GAMA", "54": "2"}, "sym-2", status_request("A1", symbol="GAMA", side=Side.SELL, **SEQ_NUMS)),
         (
             {"55": "OMEGA", "37": "sym-9-41"},
             "sym-9",
-            status_request("A1", order_position=41, symbol="OMEGA", **NUMBERS),
+            status_request("A1", order_position=41, symbol="OMEGA", **SEQ_NUMS),
         ),
         (
             {"55": "OMEGA", "37": "sym-1-41"},
             "sym-1",
-            status_request("A1", order_position=41, symbol="OMEGA", **NUMBERS),
+            status_request("A1", order_position=41, symbol="OMEGA", **SEQ_NUMS),
         ),
-        ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", status_request("A1", order_position=41, symbol="GAMA", **NUMBERS)),
+        ({"55": "GAMA", "37": "sym-1-41"}, "sym-1", status_request("A1", order_position=41, symbol="GAMA", **SEQ_NUMS)),
     ],
 )
 def test_status_request_is_routed_like_a_cancel(changes: dict[str, str], partition: str, record: Request) -> None:
@@ -399,7 +405,7 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, Order
                 RejectReason.PRICE_OFF_TICK,
                 detail="9.901; tick size 0.01",
                 amounts=b"38=10\x0144=9.901\x01",
-                **NUMBERS,
+                **SEQ_NUMS,
             ),
         ),
         (
@@ -407,7 +413,7 @@ def convert_slow_path(msg_type: str, fields: dict[str, str]) -> tuple[str, Order
             AGAIN | {"97": "Y"},
             "sym-1",
             (NINE_O_CLOCK - 3 * SECOND // 2, NINE_O_CLOCK, 30 * SECOND, False),
-            replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **NUMBERS),
+            replace_order("C1", orig_cl_ord_id="A1", quantity=10, price=990, **SEQ_NUMS),
         ),
     ],
 )
@@ -438,7 +444,7 @@ def test_unsupported_field_is_checked_after_order_type_and_time_in_force(
     partition, record = convert_slow_path("D", fields)
     assert partition == "sym-9"
     assert replace(record, amounts=b"") == invalid_order(
-        "A1", reject_reason, detail=detail, symbol=fields["55"], **NUMBERS
+        "A1", reject_reason, detail=detail, symbol=fields["55"], **SEQ_NUMS
     )
 
 
@@ -452,7 +458,7 @@ def test_the_quantity_of_a_currency_pair_must_be_in_its_base_currency() -> None:
         detail="Currency(15)=USD; omit it or send EUR",
         symbol="EUR/USD",
         amounts=b"38=10\x0144=9.90\x01",
-        **NUMBERS,
+        **SEQ_NUMS,
     )
     assert convert("D", order | {"15": "USD"}, entry) == ("sym-9", record)
 
