@@ -5,8 +5,8 @@ defaults supply the rest:
 
     replace_order("A2", orig_cl_ord_id="A1", price=995)
 
-The quantities of orders are in lots, and their prices in ticks. The builders validate nothing, so a test can also build
-what the matcher must reject.
+The quantities of orders are in lots, and their prices in ticks. The builders of requests check nothing, so a test can
+also build one that the matcher must reject.
 """
 
 from typing import Any
