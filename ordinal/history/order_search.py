@@ -32,7 +32,7 @@ from exchange.records.trading.trade_tape import (
     TapeRecord,
     decode_tape,
 )
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from exchange.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 from exchange.streams.api import History, HistoryRemovedError
 from exchange.streams.venue_time import Timeline, find_by_time
@@ -101,7 +101,7 @@ class OrderMatch(NamedTuple):
 def find_orders(
     venue: VenueLayout,
     log: History,
-    settled: Mapping[str, End],
+    durable: Mapping[str, End],
     identifier: str,
     progress: Progress,
     notify: Notify = ignore_notice,
@@ -113,7 +113,7 @@ def find_orders(
     none has matched when the search is overdue.
     """
     ends = {
-        name: settled.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
+        name: durable.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
     }
     venue_id = remove_run_suffix(venue.name, identifier)
     for partition, end in ends.items():

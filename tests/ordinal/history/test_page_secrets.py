@@ -30,7 +30,7 @@ from exchange.records.trading.order_entry import HeldRequest, Side
 from exchange.records.trading.reference_data import JoiningOpened, TokenSet
 from exchange.records.trading.scripts import SendMessage
 from exchange.records.trading.trade_tape import ScriptedMessage
-from ordinal.history.pages import PageQuery, PageReader, SettledEnd
+from ordinal.history.pages import DurableEnd, PageQuery, PageReader
 from tests.kit.logs import write_log
 from tests.kit.records import new_order, session_set
 
@@ -172,7 +172,7 @@ async def test_secrets_are_hidden_also_in_projections_and_unknown_records(tmp_pa
 
     def find_leaks(**rights: bool) -> list[bool]:
         query = PageQuery(
-            settled=SettledEnd("sym-1", Epoch(1), End(27)),
+            durable=DurableEnd("sym-1", Epoch(1), End(27)),
             stream="refdata",
             first=0,
             end=27,

@@ -1,4 +1,4 @@
-"""Checks that every settled request is answered exactly once, and every trade is reported once to each side.
+"""Checks that every durable request is answered exactly once, and every trade is reported once to each side.
 
 Requests are identified by session, sequence index and MsgSeqNum, and trades by cause and number. Each is looked up in
 the user streams of the participants involved. A request must appear in the log once, however often it was republished
@@ -27,7 +27,7 @@ from exchange.records.trading.trade_tape import (
     Report,
     Trade,
 )
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
