@@ -29,7 +29,7 @@ class LongTape:
     reads = 0
 
     async def fetch_state(self, partition: str, streams: tuple[str, ...]) -> PartitionState:
-        return PartitionState(epoch=1, end=END, settled=END, stream_ends={"tape": END // 2}, settled_stream_ends={})
+        return PartitionState(epoch=1, end=END, durable=END, stream_ends={"tape": END // 2}, durable_stream_ends={})
 
     async def read_batch(self, partition: str, stream: str, first: int, max_records: int) -> StreamBatch:
         self.reads += 1
