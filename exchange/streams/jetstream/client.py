@@ -31,14 +31,15 @@ from exchange.streams.api import (
     SubscriptionHandler,
     retry_until_connected,
 )
+from exchange.streams.jetstream.catch_up import RETRY_S
 from exchange.streams.jetstream.connection import Connection, NoRespondersError, status_of
+from exchange.streams.jetstream.filtered_tailer import FilteredTailer
 from exchange.streams.jetstream.fold import EPOCH, StreamFold
 from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry, Release, Share, decode_attempt
 from exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
 from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.streams.jetstream.stream_reader import StreamReader
 from exchange.streams.jetstream.subscription import JetStreamSubscription
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
 
@@ -60,7 +61,7 @@ class _Partition:
 
     def __init__(self, connection: Connection, name: str, limits: StreamLimits) -> None:
         self.name = name
-        self.tailer = LogTailer(connection, name, self, needs=self)
+        self.tailer = FilteredTailer(connection, name, self, needs=self)
         self.outbox = Outbox(connection, self.tailer, limits.record_bytes)
         self.stream_reader = StreamReader(self.tailer.log)
         self.subscriptions: list[JetStreamSubscription] = []
@@ -113,15 +114,15 @@ class _Partition:
             if not self._is_shared(publication.name):
                 self.outbox.send(Share(self.name, publication.name))
         for publication in publications:
-            await self.tailer.wait_until(partial(self._is_shared, publication.name), RESEND_S)
+            await self.tailer.known.wait_until(partial(self._is_shared, publication.name), RESEND_S)
             if not self._is_shared(publication.name):
                 return
-            publication.open(self.tailer.state_of(publication.name))
-            self.tailer.wake_waiters()
+            publication.open(self.tailer.known.state_of(publication.name))
+            self.tailer.known.wake_waiters()
 
     def _is_shared(self, stream: str) -> bool:
         """Return whether replicas may write a stream. Raises StreamClientError if they never can."""
-        state = self.tailer.state_of(stream)
+        state = self.tailer.known.state_of(stream)
         if state.fencing_token:
             raise StreamClientError(f"{self.name} {stream} has a single writer and cannot have replicas")
         return state.is_shared
@@ -181,16 +182,16 @@ class JetStreamClient:
         partition.end_subscriptions()
         for publication in list(partition.outbox.publications.values()):
             publication.on_appended = publication.on_lost = publication.on_wanted = None
+        known, identity = partition.tailer.known, self._ownership.identity
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
-            await partition.tailer.wait_for_change()
-        tailer, identity = partition.tailer, self._ownership.identity
+            await known.wait_for_change()
         # The fold also has the streams whose claims were cancelled too late.
-        names = dict.fromkeys((*partition.outbox.publications, *tailer.fold.streams))
-        owned = [name for name in names if tailer.state_of(name).owner == identity]
+        names = dict.fromkeys((*partition.outbox.publications, *known.fold.streams))
+        owned = [name for name in names if known.state_of(name).owner == identity]
         for name in owned:
-            partition.outbox.send(Release(partition.name, name, tailer.state_of(name).fencing_token))
-        while any(tailer.state_of(name).owner == identity for name in owned):
-            await tailer.wait_for_change()
+            partition.outbox.send(Release(partition.name, name, known.state_of(name).fencing_token))
+        while any(known.state_of(name).owner == identity for name in owned):
+            await known.wait_for_change()
 
     def fail(self, error: Exception) -> None:
         """Report a fatal error and disconnect."""
@@ -230,7 +231,7 @@ class JetStreamClient:
         lost = StreamClientError(f"{partition.name} {publication.name} has been taken over by another writer")
         publication.on_lost = partial(self.fail, lost)
         publication.open(state)
-        partition.tailer.wake_waiters()
+        partition.tailer.known.wake_waiters()
 
     async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
         """Claim a stream. Waiting is routine for a writer that `takes_turns`, such as each node at its start."""
@@ -276,7 +277,7 @@ class JetStreamClient:
         return None if opened is None else opened.outbox.publications.get(stream)
 
     def _check_may_write(self, partition: _Partition, stream: str) -> None:
-        limits, streams = self._limits, partition.tailer.fold.streams
+        limits, streams = self._limits, partition.tailer.known.fold.streams
         if not self._access.may_write(self._process, partition.name, stream):
             raise StreamClientError(f"{self._process} may not write {partition.name} {stream}")
         if len(stream.encode()) > limits.stream_name_bytes:
@@ -320,14 +321,14 @@ class JetStreamClient:
         """Return a batch of a stream's records, starting at `first`."""
         self._check_may_read(partition, (stream,))
         opened = self._partition(partition)
-        tailer = opened.tailer
-        if not tailer.can_read(stream) or tailer.reason or first >= tailer.fold.end_of(stream):
+        tailer, known = opened.tailer, opened.tailer.known
+        if not tailer.can_read(stream) or tailer.reason or first >= known.fold.end_of(stream):
             await tailer.sync()
-        if first >= tailer.fold.end_of(stream):
+        if first >= known.fold.end_of(stream):
             return StreamBatch([], is_last=True)
-        payloads = await opened.stream_reader.read(tailer.fold, stream, first, max_records)
+        payloads = await opened.stream_reader.read(known.fold, stream, first, max_records)
         # The server may be ahead of the fold, and a caller must not see records before its subscription does.
-        end = tailer.fold.end_of(stream)
+        end = known.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
@@ -346,7 +347,7 @@ class JetStreamClient:
         self._check_may_see_ends(partition, streams or ())
         tailer = self._partition(partition).tailer
         await tailer.sync()
-        fold = tailer.fold
+        fold = tailer.known.fold
         if streams is None:
             streams = tuple(
                 name for name in fold.streams if self._access.may_see_ends(self._process, partition, [name])
@@ -361,7 +362,7 @@ class JetStreamClient:
         await tailer.start_following(streams)
         if tailer.reason:
             await tailer.sync()
-        return {name: end for name in streams if (end := tailer.state_of(name).end)}
+        return {name: end for name in streams if (end := tailer.known.state_of(name).end)}
 
     def _check_may_see_ends(self, partition: str, streams: tuple[str, ...]) -> None:
         if not self._access.may_see_ends(self._process, partition, streams):
@@ -406,7 +407,7 @@ class Ownership:
 
     async def claim(
         self,
-        tailer: LogTailer,
+        tailer: FilteredTailer,
         outbox: Outbox,
         stream: str,
         fencing_token: int,
@@ -428,10 +429,11 @@ class Ownership:
             self._claiming.discard(key)
 
     async def _claim(
-        self, tailer: LogTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool, preempts: bool
+        self, tailer: FilteredTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool, preempts: bool
     ) -> StreamFold:
         partition, token = tailer.log.partition, requested
-        current = partial(tailer.state_of, stream)
+        known = tailer.known
+        current = partial(known.state_of, stream)
         while (state := current()).owner != self.identity or state.fencing_token != token:
             if state.is_shared:
                 raise ClaimRejectedError(ClaimRejectReason.TAGGED, f"{partition} {stream} is written by replicas")
@@ -444,7 +446,7 @@ class Ownership:
                 reason = f"{partition} {stream} has been claimed with fencing token {state.fencing_token}"
                 raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
             outbox.send(Claim(partition, stream, token, *self.identity))
-            await tailer.wait_until(lambda: current().fencing_token >= token or current().is_shared, RESEND_S)  # noqa: B023
+            await known.wait_until(lambda: current().fencing_token >= token or current().is_shared, RESEND_S)  # noqa: B023
         return state
 
     async def _check_owner_is_gone(self, owner: tuple[str, str], probe: _Probe) -> None:

@@ -1,4 +1,4 @@
-"""The streams of one partition whose republished messages a narrow tailer receives."""
+"""The streams of one partition whose republished messages a filtered tailer receives."""
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable

@@ -16,6 +16,7 @@ from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import MonotonicSeconds
 from exchange.streams.address import JETSTREAM, JetStreamAddress
 from exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
+from exchange.streams.jetstream.catch_up import RETRY_S
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
 from exchange.streams.jetstream.fold import EPOCH, encode_index_entry, is_index_entry_due
@@ -33,7 +34,7 @@ from exchange.streams.jetstream.retainer import NatsRetainer
 from exchange.streams.jetstream.server_guard import ServerGuard
 from exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from exchange.streams.jetstream.summaries import ROUND_S, Summary, SummaryMerger, assign_indexers
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from exchange.streams.jetstream.tailer import LogTailer
 from exchange.streams.limits import StreamLimits
 from exchange.streams.record_counts import StreamCounts
 from exchange.streams.retention import Retention
@@ -194,7 +195,7 @@ class _IndexedPartition:
             await asyncio.sleep(ROUND_S)
             merger.add(self.summarize_own())
             if merger.is_read_elsewhere:
-                tailer.is_paused = True
+                tailer.pause()
                 self.entry_failures.clear()
                 self.excerpt_failures.clear()
             elif tailer.is_paused:
@@ -203,12 +204,12 @@ class _IndexedPartition:
 
     async def _take_over(self) -> None:
         try:
-            await self.tailer.skip_to_end()  # retention may have removed what follows the old fold
+            await self.tailer.resume()
         except ConnectionError as error:
             self.entry_failures.add(reason_of(error))
         else:
             self.entry_failures.clear()
-            self.tailer.is_paused, self._series = False, secrets.token_hex(8)
+            self._series = secrets.token_hex(8)
             log.info("indexing taken over", partition=self.tailer.log.partition)
 
     def summarize(self) -> Summary:
@@ -348,7 +349,7 @@ class Indexer:
             self._tailers[name] = self._partitions[name].tailer
         for name in partitions:
             while not self._tailers[name].is_open:
-                await self._tailers[name].wait_for_change()
+                await self._tailers[name].known.wait_for_change()
 
     async def _retry(self, check: Callable[[], Awaitable[_Result]]) -> _Result:
         """Check the server and then the logs, until the cluster gives a definite answer. Raises LogError."""

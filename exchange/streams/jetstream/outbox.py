@@ -21,11 +21,12 @@ from nats.aio.msg import Msg
 
 from exchange.runtime.times import MonotonicSeconds
 from exchange.streams.api import ReadRun, StreamClientError
+from exchange.streams.jetstream.catch_up import RETRY_S
 from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.filtered_tailer import FilteredTailer
 from exchange.streams.jetstream.log_info import decode_api_error
 from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
 from exchange.streams.jetstream.publication import JetStreamPublication
-from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from exchange.telemetry.log import logger
 
 RESEND_S = 0.5
@@ -70,7 +71,7 @@ class _Round(NamedTuple):
 class Outbox:
     """The `Sender` of one partition. `publications` has the current publication of each stream."""
 
-    def __init__(self, connection: Connection, tailer: LogTailer, record_bytes: int) -> None:
+    def __init__(self, connection: Connection, tailer: FilteredTailer, record_bytes: int) -> None:
         self.record_bytes = record_bytes
         self.publications: dict[str, JetStreamPublication] = {}
         self._connection = connection
@@ -123,7 +124,7 @@ class Outbox:
 
     async def wait_for_progress(self) -> None:
         """Wait until the fold changes."""
-        await self._tailer.wait_for_change()
+        await self._tailer.known.wait_for_change()
 
     # --- for the tailer
 
@@ -132,7 +133,7 @@ class Outbox:
         publication = self.publications.get(stream)
         if publication is None or not publication.is_open:
             return
-        state = self._tailer.state_of(stream)
+        state = self._tailer.known.state_of(stream)
         if state.fencing_token == publication.fencing_token:
             if runs:
                 was_standby = publication.is_standby

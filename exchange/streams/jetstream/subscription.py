@@ -14,8 +14,9 @@ from exchange.streams.api import (
     find_interval_end,
     retry_until_connected,
 )
+from exchange.streams.jetstream.catch_up import ENTRY_BYTES
 from exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
-from exchange.streams.jetstream.tailer import ENTRY_BYTES, LogTailer
+from exchange.streams.jetstream.filtered_tailer import FilteredTailer
 
 _PENDING_BYTES = 4 * 1024 * 1024
 """The limit on the messages that wait for delivery, each counted with ENTRY_BYTES.
@@ -29,7 +30,7 @@ class JetStreamSubscription:
 
     def __init__(
         self,
-        tailer: LogTailer,
+        tailer: FilteredTailer,
         handler: SubscriptionHandler,
         first: Position | None,
         streams: tuple[str, ...] | None,
@@ -71,7 +72,7 @@ class JetStreamSubscription:
         else:
             await retry_until_connected(self._tailer.start_following_all)
         await retry_until_connected(self._tailer.sync)
-        fold = self._tailer.fold
+        fold = self._tailer.known.fold
         if self._first is None:
             self.end = fold.end
         elif self._first > fold.end:
@@ -105,7 +106,7 @@ class JetStreamSubscription:
     async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
         while streams and self.end < self._pending_from[1]:
             self._discard_pending()  # the reader goes up to the current end
-            reader = StartupReader(self._tailer.fold, streams, Position(self.end))
+            reader = StartupReader(self._tailer.known.fold, streams, Position(self.end))
             while not reader.is_done:
                 runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))
                 self._deliver(runs, End(reader.position))
@@ -122,20 +123,20 @@ class JetStreamSubscription:
         if self._has_backlog:
             if is_full:
                 self._discard_pending()
-        elif self._pending or self._tailer.fold.end > self.end:
+        elif self._pending or self._tailer.known.fold.end > self.end:
             if is_full or not self._interval_ms:
                 self._deliver_pending()
             else:
                 self._is_due.set()
 
     def _discard_pending(self) -> None:
-        fold = self._tailer.fold
+        fold = self._tailer.known.fold
         self._pending, self._pending_bytes, self._pending_from = [], 0, (fold.sequence, fold.end)
 
     def _deliver_pending(self) -> None:
         runs, self._pending, self._pending_bytes = self._pending, [], 0
         self._is_due.clear()
-        self._deliver(runs, self._tailer.fold.end)
+        self._deliver(runs, self._tailer.known.fold.end)
 
     def _deliver(self, runs: list[ReadRun], end: End) -> None:
         streams, wants, first = self._streams, self._wants, Position(self.end)

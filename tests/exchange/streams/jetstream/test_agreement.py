@@ -26,7 +26,7 @@ from exchange.streams.api import (
     retry_until_connected,
 )
 from exchange.streams.jetstream import client as client_module
-from exchange.streams.jetstream import tailer
+from exchange.streams.jetstream import filtered_tailer
 from exchange.streams.jetstream.client import JetStreamClient
 from exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from exchange.streams.jetstream.messages import Append, Claim, Skip
@@ -415,7 +415,7 @@ def test_writer_of_too_many_streams_reads_the_whole_log(monkeypatch: pytest.Monk
         await asyncio.sleep(1)
         assert count_received(trial.server.connections[0]) == {"data.tape": 1}
 
-    monkeypatch.setattr(tailer, "MAX_FOLLOWED_STREAMS", 2)
+    monkeypatch.setattr(filtered_tailer, "MAX_FOLLOWED_STREAMS", 2)
     simulate(scenario)
 
 
@@ -480,7 +480,7 @@ def test_command_does_not_wait_for_a_long_log_that_has_no_index_entries(monkeypa
         assert len(reader.records) == 1
         assert count_received(trial.server.connections[0]) == {"data.tape": 100, "permanent.operator": 2}
 
-    monkeypatch.setattr(tailer, "_MAX_LAG_MESSAGES", 100)
+    monkeypatch.setattr(filtered_tailer, "_MAX_LAG_MESSAGES", 100)
     simulate(scenario)
 
 

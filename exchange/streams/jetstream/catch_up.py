@@ -1,0 +1,192 @@
+"""Fetches the messages that a tailer's fold lacks. This is the only way in which a loss is repaired (decision 270).
+
+Whoever learns that the fold needs a message raises the *target*, which is the sequence number that the fold must reach.
+One task then fetches batches until the fold is there. Live messages keep arriving meanwhile. Those that cannot be
+applied yet are *early*, and wait in a queue so that they need not be fetched too.
+
+A fold is only worth continuing if the log is still the one from which it was built. A log can be replaced while a
+process is disconnected, for example by an old copy of the servers' disks. So after each reconnect, and after any other
+sign of a replacement, the task first *verifies* that the log still has the latest applied message. Until then, every
+live message counts as early (architecture, rule 13).
+
+The whole and the filtered tailer catch up with this same loop. `CatchUpPolicy` is all in which they differ.
+"""
+
+import asyncio
+from collections import deque
+from enum import Enum, auto
+from typing import NamedTuple, Protocol
+
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.known_partition import KnownPartition
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import NatsLogEntry
+
+RETRY_S = 0.1
+_EARLY_BYTES, ENTRY_BYTES = 8 * 1024 * 1024, 512
+"""The limit on live messages that wait for earlier ones, and the overhead counted for each. The oldest are dropped."""
+
+
+class TailerState(Enum):
+    """Whether a tailer's fold can be used. It starts as OPENING, and then alternates between the other two."""
+
+    OPENING = auto()
+    """The fold has not yet reached the end that the log had at the start, so it is not valid."""
+    OPEN = auto()
+    """The fold is valid, and is kept up with its target."""
+    PAUSED = auto()
+    """The fold is valid, but nothing is fetched, so it grows out of date. The leader is still probed."""
+
+
+class LiveMessage(NamedTuple):
+    """A message that the leader has republished. Only a filtered tailer knows its `stream` and its `predecessor`."""
+
+    entry: NatsLogEntry
+    stream: str = ""
+    predecessor: int = 0
+
+
+class CatchUpPolicy(Protocol):
+    """The decisions that a catch-up leaves to its tailer."""
+
+    needs_every_message: bool
+    """Whether the fold must keep up with the log's end, and may pass no message without applying it."""
+
+    async def try_skip(self, *, is_forced: bool) -> bool:
+        """Search the index for a later fold to continue from. Return whether there was a search.
+
+        With `is_forced`, the fold cannot go on otherwise, because retention has removed its next message.
+        """
+
+    def apply_early(self) -> int:
+        """Apply the early messages that can be applied now. Return the last sequence number to fetch next."""
+
+
+class CatchUp:
+    """Brings the fold of `known` to the target. Its owner must run `run_forever`."""
+
+    def __init__(
+        self, connection: Connection, log: NatsLogReader, known: KnownPartition, policy: CatchUpPolicy
+    ) -> None:
+        self.policy = policy
+        """A filtered tailer changes it when it becomes whole, which can happen during any await of a catch-up."""
+        self.state = TailerState.OPENING
+        self.target = 0
+        self.early: deque[LiveMessage] = deque()
+        self.error = ""
+        """The reason that the last read failed, or "" once the catch-up has resumed."""
+        self.index_searched_at: MonotonicSeconds = float("-inf")
+        self._connection = connection
+        self._log = log
+        self._known = known
+        self._early_bytes = 0
+        self._verified_on = 0
+        """The generation of the connection on which the fold was last verified against the log, or 0 if that is due."""
+        self._is_due = asyncio.Event()
+
+    @property
+    def needs_verifying(self) -> bool:
+        """Whether the log may have been replaced, so that no live message may be applied."""
+        return not self._verified_on or self._verified_on != self._connection.generation
+
+    def doubt_log(self) -> None:
+        """Note a sign that the log has been replaced. The next catch-up verifies it."""
+        self._verified_on = 0
+
+    def raise_target(self, sequence: int) -> None:
+        """Note that the fold must reach a sequence number. This alone starts no catch-up."""
+        if sequence > self.target:
+            self.target = sequence
+
+    def start(self) -> None:
+        """Start a catch-up, unless one is running."""
+        self._is_due.set()
+
+    def start_if_behind(self, sequence: int) -> None:
+        """Raise the target, and start a catch-up if there is anything to fetch or to verify."""
+        self.raise_target(sequence)
+        is_behind = self.needs_verifying or self._known.fold.sequence < self.target
+        if is_behind and self.state is not TailerState.PAUSED:
+            self.start()
+
+    # --- early messages
+
+    def keep_early(self, live: LiveMessage) -> None:
+        """Queue a message that cannot be applied yet, and start a catch-up."""
+        self.early.append(live)
+        self._early_bytes += live.entry.size + ENTRY_BYTES
+        while self._early_bytes > _EARLY_BYTES:
+            self.raise_target(self.take_early().entry.sequence)  # it will be fetched instead
+        self.start()
+
+    def take_early(self) -> LiveMessage:
+        """Remove and return the oldest early message."""
+        self._early_bytes -= self.early[0].entry.size + ENTRY_BYTES
+        return self.early.popleft()
+
+    def drop_early(self) -> None:
+        """Forget all early messages."""
+        self.early.clear()
+        self._early_bytes = 0
+
+    # --- the task
+
+    async def run_forever(self) -> None:
+        """Catch up whenever that is due, and retry after a failed read. Raises LogError."""
+        while True:
+            await self._is_due.wait()
+            try:
+                await self._catch_up()
+            except ConnectionError as error:
+                self.error = reason_of(error)
+                self._known.wake_waiters()
+                await asyncio.sleep(RETRY_S)
+            else:
+                self._is_due.clear()
+
+    async def _catch_up(self) -> None:
+        known = self._known
+        if self.state is TailerState.OPENING and not known.fold.sequence:
+            known.fold = await self._log.find_fold()
+            self.index_searched_at = asyncio.get_running_loop().time()
+        first_target = self.target  # a slow reader of a busy log may never reach the latest one
+        while True:
+            while self.needs_verifying:
+                await self._verify()
+            if await self.policy.try_skip(is_forced=False):
+                continue  # the connection may have changed during the search
+            self.error = ""
+            last = self.policy.apply_early()
+            if known.fold.sequence >= first_target:
+                if self.state is TailerState.OPENING:
+                    self.state = TailerState.OPEN
+                known.wake_waiters()
+            if known.fold.sequence >= self.target or self.state is TailerState.PAUSED:
+                return
+            await self._fetch_next(last)
+
+    async def _fetch_next(self, last: int) -> None:
+        """Apply the next batch of messages, up to the sequence number `last`."""
+        try:
+            entries = await self._log.fetch_next(self._known.fold.sequence, last)
+        except HistoryRemovedError:
+            if not await self.policy.try_skip(is_forced=True):
+                raise
+        else:
+            for entry in entries:
+                self._known.apply(entry)
+
+    async def _verify(self) -> None:
+        """Raise LogError unless the log still has the latest message that has been applied."""
+        generation = self._connection.generation
+        sequence, clock = self._known.ahead.find_latest(self._known.fold)
+        try:
+            await self._log.verify(sequence, clock.reading)
+        except HistoryRemovedError:
+            # A filtered tailer fails only if it has missed something, which its next skip shows.
+            if self.policy.needs_every_message:
+                raise
+        self._verified_on = generation

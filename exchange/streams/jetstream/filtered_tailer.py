@@ -1,0 +1,225 @@
+"""Tails only the streams of a partition that a process reads or writes (decision 270).
+
+A filtered tailer subscribes to the subject of each stream that it *follows*. It applies a live message to that stream
+alone, ahead of the partition's fold (`streams_ahead.py`). The fold gets no live messages. It stays correct, but falls
+behind.
+
+The fold is still needed if a message cannot be applied to its stream alone, as after a loss, or if a caller needs
+partition positions. For that, a filtered tailer has a tailer of the whole log, and changes one thing about how that
+catches up: the fold first *skips* to the last index entry before any record or claim of a followed stream that has not
+been seen. From there it reads every message. So there is one way to repair any loss, and the listener gets each record
+of a followed stream once, in order.
+
+A lost message shows when the next one of its stream names an unknown predecessor. The loss of a stream's last message
+does not show, and the log's end does not reveal it either, because the other streams move that end. So the tailer
+regularly searches the log for such a message.
+
+If its process comes to need every stream, or too many, the tailer stops filtering for good. The tailer of the whole log
+then subscribes, and continues with the same fold.
+"""
+
+import asyncio
+from collections.abc import Collection
+from contextlib import suppress
+from enum import Enum, auto
+from typing import Protocol
+
+from nats.aio.msg import Msg
+
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream.catch_up import LiveMessage
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.followed_streams import FollowedStreams
+from exchange.streams.jetstream.known_partition import FoldListener
+from exchange.streams.jetstream.tailer import LogTailer
+
+_SILENCE_S = 1.25
+"""The time without a message after which the leader is probed, and the log is searched for a lost one."""
+MAX_FOLLOWED_STREAMS = 1_000
+"""A tailer that needs more streams becomes whole, because nats-py runs a task for each subscription."""
+_REVIEW_S = 10.0
+"""The interval at which unused streams are dropped, and the others are compared with the last index entry."""
+_MAX_LAG_MESSAGES = 10_000
+"""If the last index entry is older than this, the fold reads on. Otherwise the next command would wait for that."""
+_RECENT_SKIP_S = 1.0
+"""For this long after a search of the index, another one would cost more than the messages that it could skip."""
+
+
+class StreamNeeds(Protocol):
+    """Tells a filtered tailer what its process does with the streams."""
+
+    def list_read_streams(self) -> Collection[str]:
+        """Return the streams that have a subscriber."""
+
+    def list_written_streams(self) -> Collection[str]:
+        """Return the streams that have a writer."""
+
+    def needs_positions(self, stream: str) -> bool:
+        """Return whether a subscriber needs the partition positions of a stream's next records."""
+
+
+class _Scope(Enum):
+    """The live messages that a tailer receives. It starts with the first scope, and never returns to it."""
+
+    FOLLOWED_STREAMS = auto()
+    """The fold is current only after a `sync`."""
+    WHOLE_LOG = auto()
+    """The tailer of the whole log does all the work, and every stream counts as followed."""
+
+
+class FilteredTailer:
+    """Keeps the followed streams of `known` current. It follows none at first."""
+
+    needs_every_message = False
+
+    def __init__(self, connection: Connection, partition: str, listener: FoldListener, needs: StreamNeeds) -> None:
+        self._whole = LogTailer(connection, partition, listener, _SILENCE_S)
+        self.log = self._whole.log
+        self.known = self._whole.known
+        self._catch_up = self._whole.catch_up
+        self._catch_up.policy = self
+        self._scope = _Scope.FOLLOWED_STREAMS
+        self._connection = connection
+        self._needs = needs
+        self._loop = asyncio.get_running_loop()
+        self._followed = FollowedStreams(connection, self.log, self._on_live_message)
+        self._reviewed_at: MonotonicSeconds = self._loop.time()
+        self._loss_searched_at: MonotonicSeconds = float("-inf")
+        self._loss_search: asyncio.Task[None] | None = None
+        connection.on_beat.append(self._on_beat)
+
+    @property
+    def reason(self) -> str:
+        """The reason that the followed streams may be out of date, or ""."""
+        return self._whole.reason
+
+    async def sync(self) -> None:
+        """Wait until the fold has every message committed before this call. Raises ConnectionError or LogError."""
+        await self._whole.sync()
+
+    def can_read(self, stream: str) -> bool:
+        """Return whether the fold has placed all records of a stream, as far as a whole tailer would know them."""
+        is_followed = self._scope is _Scope.WHOLE_LOG or stream in self._followed.names
+        return is_followed and self.known.state_of(stream).end == self.known.fold.end_of(stream)
+
+    # --- choosing the streams
+
+    def follow(self, stream: str) -> None:
+        """Receive a stream's messages from now on, until it has been unused for some time."""
+        if self._scope is _Scope.FOLLOWED_STREAMS:
+            self._followed.add(stream)
+
+    async def start_following(self, streams: Collection[str]) -> None:
+        """Follow some streams, and wait until `known.state_of` is valid for them. Raises like `sync`."""
+        if self._scope is _Scope.FOLLOWED_STREAMS:
+            if len(self._followed.subscribed.union(streams)) > MAX_FOLLOWED_STREAMS:
+                await self.start_following_all()
+            elif not self._followed.names.issuperset(streams):
+                for stream in streams:
+                    self._followed.subscribe(stream)
+                await self.sync()  # they are not followed yet, so the fold can skip their old messages
+        if not self._whole.is_open:
+            await self.sync()
+        for stream in streams:
+            self.follow(stream)
+
+    async def start_following_all(self) -> None:
+        """Become whole, for good. Raises like `sync`."""
+        if self._scope is _Scope.FOLLOWED_STREAMS and self._whole.is_open:
+            await self.sync()  # this is the fold's last chance to skip
+        if self._scope is _Scope.FOLLOWED_STREAMS:  # another caller may have been faster
+            self._scope = _Scope.WHOLE_LOG
+            self._followed.drop_all()
+            self._catch_up.drop_early()
+            self._catch_up.policy = self._whole
+            self._whole.subscribe()
+
+    # --- live messages
+
+    async def _on_live_message(self, stream: str, message: Msg) -> None:
+        if self._scope is _Scope.WHOLE_LOG:  # it arrived before its subscription ended
+            return
+        try:
+            assert message.headers is not None
+            live = LiveMessage(self.log.parse(message), stream, int(message.headers.get("Nats-Last-Sequence", 0)))
+            self._whole.probe.on_leader_heard()
+            if not self._is_new(live):  # fetched already, or the log has been replaced
+                self._catch_up.doubt_log()
+            if self._catch_up.needs_verifying or not self._try_ahead(live):
+                self._catch_up.keep_early(live)
+        except Exception as error:  # nats-py would only log it
+            self._connection.fail(error)
+
+    def _is_new(self, live: LiveMessage) -> bool:
+        return live.entry.sequence > self.known.sequence_of(live.stream)
+
+    def _try_ahead(self, live: LiveMessage) -> bool:
+        """Apply a new message to its stream alone. Return False if it must be left to the fold."""
+        if self._needs.needs_positions(live.stream):
+            return False
+        return self.known.try_apply_ahead(live.stream, live.entry, live.predecessor)
+
+    # --- looking for a lost last message
+
+    def _on_beat(self) -> None:
+        if self._scope is _Scope.WHOLE_LOG or not self._whole.is_open:
+            return
+        now, needs = self._loop.time(), self._needs
+        is_searching = self._loss_search is not None and not self._loss_search.done()
+        if now >= self._loss_searched_at + _SILENCE_S and not is_searching:
+            self._loss_searched_at = now
+            self._loss_search = self._connection.spawn(self._find_lost_message(needs.list_read_streams()))
+        if now >= self._reviewed_at + _REVIEW_S:
+            self._reviewed_at = now
+            self._followed.drop_unused((*needs.list_read_streams(), *needs.list_written_streams()))
+            self._catch_up.start()  # its skip compares the streams with the last index entry
+
+    async def _find_lost_message(self, awaited: Collection[str]) -> None:
+        with suppress(ConnectionError):  # the probe of the leader reports an outage
+            if await self._followed.has_lost_message(awaited, self.known.sequence_of):
+                await self.sync()  # later ones may be lost too
+
+    # --- the policy of a catch-up
+
+    async def try_skip(self, *, is_forced: bool) -> bool:
+        """Skip, unless the index has only just been searched. Return whether there was a search."""
+        is_due = is_forced or self._loop.time() >= self._catch_up.index_searched_at + _RECENT_SKIP_S
+        if is_due:
+            await self._skip_unfollowed()
+            self._limit_lag()
+            self._catch_up.index_searched_at = self._loop.time()
+        return is_due
+
+    async def _skip_unfollowed(self) -> None:
+        """Move the fold to the last index entry before the first record or claim that this tailer has missed.
+
+        Raises HistoryRemovedError if retention has removed a record or a claim that this tailer has not seen.
+        """
+        known = self.known
+
+        def misses_nothing(later: PartitionFold) -> bool:
+            return not known.ahead.would_miss(known.fold, later, self._followed.names)
+
+        later = await self.log.find_fold(after=known.fold.sequence)
+        if not misses_nothing(later):
+            self._catch_up.raise_target(later.sequence)
+            later = await self.log.find_fold(misses_nothing, after=known.fold.sequence)
+        # The tailer may have become whole meanwhile, or may follow another stream.
+        if self._scope is _Scope.FOLLOWED_STREAMS and later.sequence > known.fold.sequence and misses_nothing(later):
+            known.skip_to(later)
+        known.ahead.drop_passed(known.fold)
+
+    def _limit_lag(self) -> None:
+        """Have the fold read on if it is still far behind the log's end, as it is while no indexer works."""
+        info = self._whole.info
+        last = max(self.known.latest_sequence, 0 if info is None else info.state.last_seq)
+        self._catch_up.raise_target(last - _MAX_LAG_MESSAGES)
+
+    def apply_early(self) -> int:
+        """Apply the early messages that now fit their streams, and leave the rest to the fold. Return its target."""
+        catch_up = self._catch_up
+        for live in [catch_up.take_early() for _ in range(len(catch_up.early))]:
+            if self._is_new(live) and not self._try_ahead(live):
+                catch_up.raise_target(live.entry.sequence)
+        return catch_up.target
