@@ -98,7 +98,7 @@ class CatchUp:
 
     def raise_target(self, sequence: int) -> None:
         """Note that the fold must reach a sequence number. This alone starts no catch-up."""
-        if sequence > self.target:
+        if sequence > self.target:  # cheaper than `max`, and this runs for every live message
             self.target = sequence
 
     def start(self) -> None:
