@@ -10,10 +10,6 @@ from ordinal.http.connections import get_connection
 from ordinal.http.tokens import hash_token
 from ordinal.http.trail import Action, Caller, Event, Trail
 
-_READS = ("GET", "HEAD", "OPTIONS")
-_REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
-"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
-
 TRAIL = web.AppKey("trail", Trail)
 """Every application that accepts tokens or Unix users needs one."""
 _CALLER = web.RequestKey("caller", Caller)
@@ -59,25 +55,17 @@ def note_body(request: web.Request, body: bytes) -> None:
 
 
 def note_success(request: web.Request, response: bytes) -> None:
-    """Log a change. A member's orders are not logged here, because the sequenced log has them."""
+    """Tell the trail that a request has succeeded."""
     body = request.pop(_BODY, b"")  # an idle connection keeps its last request
-    if (caller := request.get(_CALLER)) is not None and _is_change(request, caller) and TRAIL in request.app:
-        request.app[TRAIL].add(Event.CHANGE, caller, _describe(request, body), response=response)
+    if (caller := request.get(_CALLER)) is not None and TRAIL in request.app:
+        request.app[TRAIL].add_success(caller, _describe(request, body), response)
 
 
 def note_failure(request: web.Request, error: ApiError) -> None:
-    """Log a valid token's refusal, or a change that has failed."""
+    """Tell the trail that a request has failed."""
     body = request.pop(_BODY, b"")
-    if (caller := request.get(_CALLER)) is None or caller.is_revoked or TRAIL not in request.app:
-        return
-    if error.code in _REFUSALS and caller.token_hash:
-        request.app[TRAIL].add(Event.REFUSAL, caller, _describe(request, body), error.code)
-    elif _is_change(request, caller):
-        request.app[TRAIL].add(Event.FAILED_CHANGE, caller, _describe(request, body), error.code)
-
-
-def _is_change(request: web.Request, caller: Caller) -> bool:
-    return request.method not in _READS and not caller.is_member
+    if (caller := request.get(_CALLER)) is not None and not caller.is_revoked and TRAIL in request.app:
+        request.app[TRAIL].add_failure(caller, _describe(request, body), error.code)
 
 
 def _describe(request: web.Request, body: bytes = b"") -> Action:

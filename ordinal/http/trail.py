@@ -28,6 +28,9 @@ TRAIL_ADDRESSES = 256
 _MINUTE_S = 60
 _DAY_S = 24 * 60 * 60
 _COUNT_DELAY_S = 10
+_READS = ("GET", "HEAD", "OPTIONS")
+_REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
+"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
 
 log = logger()
 
@@ -119,6 +122,18 @@ class Trail:
             if len(known) > TRAIL_ADDRESSES:
                 del known[next(iter(known))]
 
+    def add_success(self, caller: Caller, action: Action, response: bytes) -> None:
+        """Log a request that has succeeded, if it is a change."""
+        if _is_change(caller, action):
+            self.add(Event.CHANGE, caller, action, response=response)
+
+    def add_failure(self, caller: Caller, action: Action, code: str) -> None:
+        """Log a valid token's refusal, or a change that has failed. `code` is that of the request's error."""
+        if code in _REFUSALS and caller.token_hash:
+            self.add(Event.REFUSAL, caller, action, code)
+        elif _is_change(caller, action):
+            self.add(Event.FAILED_CHANGE, caller, action, code)
+
     def add(self, event: Event, caller: Caller, action: Action, code: str | None = None, response: bytes = b"") -> bool:
         """Log an event, or else count it. Return whether it was logged. `code` is that of the request's error."""
         if not self._admit(event, caller, _Source(caller.peer, action.route, code)):
@@ -170,3 +185,8 @@ class Trail:
     def _is_secret(self, text: str) -> bool:
         """Return whether a text is a token's secret. A demo's secret may be its name, which every line has anyway."""
         return self.find_name(hash_token(text)) not in (None, text)
+
+
+def _is_change(caller: Caller, action: Action) -> bool:
+    """Return whether a request is logged as a change. A member's orders are not, because the sequenced log has them."""
+    return action.method not in _READS and not caller.is_member

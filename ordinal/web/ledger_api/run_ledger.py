@@ -49,7 +49,7 @@ from ordinal.http.request_notes import TRAIL
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.sites import Site, list_hosts
 from ordinal.http.tokens import Tokens, authenticate
-from ordinal.http.trail import Action, Caller, Event, Trail
+from ordinal.http.trail import Action, Caller, Trail
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.web.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.web.ledger_api.statement_job import StatementBuilder
@@ -158,11 +158,9 @@ class ApiServer:
                 self._service.check_ready()
             response = await answer_call(Context(token, self._service), method, call)
         except ApiError as error:
-            if method != "GET":
-                self._trail.add(Event.FAILED_CHANGE, caller, action, error.code)
+            self._trail.add_failure(caller, action, error.code)
             raise
-        if method != "GET":
-            self._trail.add(Event.CHANGE, caller, action, response=response)
+        self._trail.add_success(caller, action, response)
         return response
 
 
