@@ -185,12 +185,17 @@ def find_peer_pid(connection: socket.socket) -> int:
     return 0
 
 
-def name_unix_user(uid: int) -> str:
-    """Return `user:NAME`, or `user:UID` for a user without a name, as in a container."""
+def find_user_name(uid: int) -> str:
+    """Return a Unix user's name, or the UID of a user without a name, as in a container."""
     try:
-        return f"user:{pwd.getpwuid(uid).pw_name}"
+        return pwd.getpwuid(uid).pw_name
     except KeyError:
-        return f"user:{uid}"
+        return str(uid)
+
+
+def name_unix_user(uid: int) -> str:
+    """Return `user:NAME`, which is how a record names the Unix user who gave a command."""
+    return f"user:{find_user_name(uid)}"
 
 
 def has_hung_up(connected: socket.socket) -> bool:

@@ -501,7 +501,7 @@ def _restore_data_dir(
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
     sequencers = list_sequencer_dirs(venue, data_dir)
-    second_logs = [directory for directory, is_found in find_second_logs(venue, data_dir).items() if is_found]
+    second_logs = find_second_logs(venue, data_dir).with_log
     with lock_data_dir(data_dir):
         if not marker.is_file():
             prepare_data_dir(venue, data_dir)

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from exchange.runtime.operating_system import name_unix_user
+from exchange.runtime.operating_system import find_user_name
 from ordinal.cli.parameters import print_notice
 from ordinal.config.deployment import deployment_path
 from ordinal.config.process_plan import default_data_dir
@@ -33,23 +33,22 @@ def become_venue_user(config: Path, data: Path | None, needed: Iterable[Path] = 
     owner = _find_owner(data_dir)
     if owner.st_uid == _ROOT:
         return
-    name, groups = name_unix_user(owner.st_uid).replace(":", " "), _list_groups(owner)
+    name, groups = find_user_name(owner.st_uid), _list_groups(owner)
     if not _can_run_program(owner.st_uid, groups):
         if not os.path.lexists(data_dir):  # nobody has a venue there yet, so it will be root's
             return
-        remedy = f"use an installation that {name} can read, or give the directory to root"
-        raise UsageError(f"{data_dir}: belongs to {name}, as whom {sys.executable} cannot run; {remedy}")
+        remedy = f"use an installation that user {name} can read, or give the directory to root"
+        raise UsageError(f"{data_dir}: belongs to user {name}, as whom {sys.executable} cannot run; {remedy}")
     existing = list(filter(os.path.exists, (config, *needed)))
     os.setgroups(groups)
     os.setgid(groups[0])
     os.setuid(owner.st_uid)
-    print_notice(f"continuing as {name}, to whom {data_dir} belongs")
+    print_notice(f"continuing as user {name}, to whom {data_dir} belongs")
     for path in existing:
         if not os.access(path, os.R_OK):
-            command = f"chown -R {name.removeprefix('user ')} {shlex.quote(str(path))}"
-            raise UsageError(
-                f"{path}: {name} cannot read it; put it in a directory that this user can enter, and run: {command}"
-            )
+            command = f"chown -R {name} {shlex.quote(str(path))}"
+            remedy = f"put it in a directory that this user can enter, and run: {command}"
+            raise UsageError(f"{path}: user {name} cannot read it; {remedy}")
 
 
 def check_new_disk(config: Path, data: Path | None) -> None:
@@ -62,10 +61,10 @@ def check_new_disk(config: Path, data: Path | None) -> None:
     data_dir = data or default_data_dir(config)
     has_started_here = os.path.exists(deployment_path(data_dir))  # noqa: PTH110 - Path.exists raises on a broken disk
     if _find_owner(data_dir).st_uid == _ROOT and not has_started_here:
-        name = name_unix_user(uid).replace(":", " ")
-        command = f"install -d -o {name.removeprefix('user ')} -m 700 {shlex.quote(str(data_dir))}"
+        name = find_user_name(uid)
+        command = f"install -d -o {name} -m 700 {shlex.quote(str(data_dir))}"
         remedy = f"run `{command}` or, if the venue runs as root, give root the config"
-        raise UsageError(f"{data_dir}: belongs to root, but {config} to {name}; {remedy}")
+        raise UsageError(f"{data_dir}: belongs to root, but {config} to user {name}; {remedy}")
 
 
 def become_owner_of_backups(config: Path, data: Path | None, backup: Path, previous: Path | None) -> None:

@@ -230,10 +230,10 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
 
 def _check_no_copy_survives(venue: Venue, data_dir: Path) -> None:
     """Raise UsageError if a second disk has a log. A start would recover it, but without safe mode."""
-    if copies := [directory.resolve() for directory, is_found in find_second_logs(venue, data_dir).items() if is_found]:
+    if copies := find_second_logs(venue, data_dir).with_log:
         raise UsageError(
-            f"{copies[0]}: has a copy of a log, so nothing was changed; mount the first disk, or if that is lost, run "
-            f"`{format_command('admin', 'fill-disk')}`. For a new venue, move the copy away first"
+            f"{copies[0].resolve()}: has a copy of a log, so nothing was changed; mount the first disk, or if that is "
+            f"lost, run `{format_command('admin', 'fill-disk')}`. For a new venue, move the copy away first"
         )
 
 

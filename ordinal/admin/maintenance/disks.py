@@ -6,11 +6,12 @@
 import os
 import shlex
 from pathlib import Path
+from typing import NamedTuple
 
 from exchange.hosting.local_storage import has_data, has_log, note_log_has_existed, read_stored_id
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.hosting.second_disk import accept_disk, check_usable_disk, explain_unknown_disk, is_same_disk
-from exchange.runtime.operating_system import name_unix_user
+from exchange.runtime.operating_system import find_user_name
 from exchange.runtime.reasons import system_reason_of
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
@@ -74,7 +75,7 @@ def list_unusable_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
 
 
 def _explain_unusable(directory: Path, error: OSError) -> str:
-    user, path = name_unix_user(os.geteuid()).removeprefix("user:"), shlex.quote(os.path.realpath(directory))
+    user, path = find_user_name(os.geteuid()), shlex.quote(os.path.realpath(directory))
     if not isinstance(error, PermissionError | FileNotFoundError):
         remedy = "mount the disk for writing, and free or repair it"
     elif os.path.exists(directory):  # noqa: PTH110 - Path.exists raises for an unreadable directory
@@ -84,18 +85,26 @@ def _explain_unusable(directory: Path, error: OSError) -> str:
     return f"{directory}: user {user} cannot write to this second disk: {system_reason_of(error)}; {remedy}"
 
 
-def find_second_logs(venue: Venue, data_dir: Path) -> dict[Path, bool]:
-    """Return whether each second disk has a log. Raises UsageError if one cannot be read, because it may have one."""
-    found = {}
+class SecondDisks(NamedTuple):
+    """The directories of a venue's second disks."""
+
+    with_log: list[Path]
+    without_log: list[Path]
+
+
+def find_second_logs(venue: Venue, data_dir: Path) -> SecondDisks:
+    """Return which second disks have a log. Raises UsageError if one cannot be read, because it may have one."""
+    disks = SecondDisks([], [])
     for directory in list_committer_dirs(venue, data_dir):
         try:
             # A path such as `data/../second` cannot be opened while `data` is missing.
-            found[directory] = has_log(directory.resolve())
+            is_found = has_log(directory.resolve())
         except OSError as error:
             problem = f"may have the latest records, but cannot be read: {system_reason_of(error)}"
             remedy = "give its files to the venue's user or, if the disk is broken, unmount it"
             raise UsageError(f"{directory}: {problem}; {remedy}") from error
-    return found
+        (disks.with_log if is_found else disks.without_log).append(directory)
+    return disks
 
 
 def list_shared_disks(venue: Venue, data_dir: Path) -> list[str]:

@@ -54,7 +54,7 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
         # The derived records would keep their stream positions, so new reports could not be published there.
         problem = f"{_name_logs(lost)}: lost, but {_name_logs(intact)} has records derived from it"
         raise UsageError(f"{problem}; restore a backup, or move every log away")
-    without_log = [directory for directory, is_found in find_second_logs(venue, data_dir).items() if not is_found]
+    without_log = find_second_logs(venue, data_dir).without_log
     save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))  # first, so that no loss is without it
     save_accepted_losses(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
     outcome = f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
