@@ -89,15 +89,17 @@ class ClusterCopy:
 
         async def check(server: str) -> None:
             async with connect(replace(self._address, servers=(server,)), self._user) as connection:
-                await LogRestorer(connection, (), WAIT_S).check_server(self._record_bytes)
+                try:
+                    await LogRestorer(connection, (), WAIT_S).check_server(self._record_bytes)
+                except LogError as error:
+                    # The error would say that no server is reachable, although only this one was tried.
+                    failure = connection.find_server_failure(server)
+                    reason = reason_of(error) if failure is None else f"({failure})"
+                    problem = f"the new cluster's server {server} cannot be used: {reason}"
+                    raise LogError(problem, error.retryable) from error
 
         for server in self._address.servers:
-            try:
-                asyncio.run(check(server))
-            except LogError as error:
-                reason = reason_of(error).removeprefix(f"no NATS server is reachable: {server} ")
-                problem = f"the new cluster's server {server} cannot be used: {reason}"
-                raise LogError(problem, error.retryable) from error
+            asyncio.run(check(server))
 
     def load_note(self) -> MoveNote | None:
         """Return the note of an incomplete copy, if there is one."""

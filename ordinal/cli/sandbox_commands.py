@@ -124,7 +124,7 @@ def _describe(
         f"  FIX market data  {at['market_data']}  (also served on the order-entry port)",
         f"  member API       http://{at['http']}  (any token)",
         f"  console          http://{at['http']}/#/sandbox",
-        f"  health           http://{at['http']}/health/ready",
+        f"  health           http://{at['http']}/health/ready",  # a TestExchange of any release waits for this URL
         f"  rules            {rules_file or rules}",
         f"  config           {directory / 'sandbox.toml'}{'  (deleted at the end)' if is_temporary else ''}",
     ]

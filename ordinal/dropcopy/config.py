@@ -497,6 +497,7 @@ def _describe(problem: Mapping[str, Any]) -> str:
         return f"{key}: no such key; allowed: {', '.join(_table_at(location[:-1]).model_fields)}"
     if problem["type"] == "missing":
         return f"{key}: missing; it is required"
+    # These two phrases are pydantic's, which has them in the messages of many types of error.
     message: str = problem["msg"].removeprefix("Value error, ").replace("Input should be", "expected")
     # A table may contain the password.
     if isinstance(problem["input"], dict | list) or key == "source.password":

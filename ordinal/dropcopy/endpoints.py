@@ -63,7 +63,7 @@ class HealthProbe:
             with self._database.read() as connection:
                 return read_facts(connection)
         except IngestionError as error:
-            return str(error).removeprefix("database: ")
+            return error.problem
 
 
 @asynccontextmanager
@@ -100,6 +100,7 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
     try:
         listening = bind_tcp(*address, _LIMITS)
     except OSError as error:
+        # Python appends the address to the system's text, and has no field without it.
         reason = str(error.strerror).partition(" (while")[0].lower()
         problem = f"monitoring.http: cannot listen on {address}: {reason}"
         if is_temporary(error):

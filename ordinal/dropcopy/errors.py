@@ -1,11 +1,15 @@
 """Failures that the command line reports without a traceback."""
 
-USE_NEW_DATABASE = "use a new database"
-"""Ends the detail of a hole that an operator should not resolve."""
-
 
 class IngestionError(Exception):
-    """The requested action could not be completed. The message includes the remedy."""
+    """The requested action could not be completed. The message includes the remedy.
+
+    With the `key` of the config that the problem concerns, the message begins with that key.
+    """
+
+    def __init__(self, problem: str, key: str = "") -> None:
+        super().__init__(f"{key}: {problem}" if key else problem)
+        self.problem = problem
 
 
 class InvalidInputError(IngestionError):

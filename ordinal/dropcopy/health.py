@@ -15,10 +15,10 @@ from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
 from ordinal.dropcopy.config import DropCopyConfig, VenueProfile
 from ordinal.dropcopy.consumers.loop import HOLE, WATERMARK_AHEAD
 from ordinal.dropcopy.consumers.reporting import REPORTING_WRITE_FAILED
-from ordinal.dropcopy.database.log import DATA_LOST, read_open_holes
+from ordinal.dropcopy.database.log import LossKind, decode_loss_kind, read_open_holes
 from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
 from ordinal.dropcopy.database.store import Database
-from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
+from ordinal.dropcopy.errors import IngestionError
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 
 MAX_HOLES = 100
@@ -63,6 +63,11 @@ class OpenHole:
     kind: str
     detected_at: UtcNs
     detail: str
+
+    @property
+    def loss(self) -> LossKind | None:
+        """What the venue has lost, if that is the cause of the hole."""
+        return decode_loss_kind(self.detail)
 
 
 @dataclass(frozen=True)
@@ -286,10 +291,10 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
     # An unrecoverable hole explains why no replay closes the ones before it.
     hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
     description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
-    if hole.detail.endswith(USE_NEW_DATABASE):
+    if hole.loss is LossKind.ALL_DATA:  # its detail has the only remedy
         return description
     accept = format_accept_loss(f"--hole {hole.id}")
-    if hole.detail.startswith(DATA_LOST):
+    if hole.loss is LossKind.LATEST_RECORDS:
         list_fills = format_command("dropcopy fills", f"--hole {hole.id}")
         return (
             f"{description}; `{list_fills}` lists the booked fills that the venue no longer has;"

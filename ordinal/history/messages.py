@@ -2,7 +2,7 @@
 
 import asyncio
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -92,6 +92,10 @@ async def _wait_written(status_path: Path) -> str:
     return ""
 
 
+MessageNamer = Callable[[bytes], str]
+"""Returns the name to show for a MsgType(35)."""
+
+
 def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[MessageLogEntry]:
     """Yield the entries that contain `text`, and the rejects that refer to one of them by RefSeqNum(45).
 
@@ -121,13 +125,18 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
             yield entry
 
 
-def format_entry(entry: MessageLogEntry, is_raw: bool) -> str:
+def name_message(msg_type: bytes, default: str = "UnsupportedMessage") -> str:
+    """Return the name of a MsgType(35), or `default` if the venue has no such message."""
+    return _message_names().get(msg_type, default)
+
+
+def format_entry(entry: MessageLogEntry, is_raw: bool, name: MessageNamer = name_message) -> str:
     """Return an entry as one line of ASCII: with names, or if `is_raw` as it was sent, with `|` for SOH."""
     direction = "--" if entry.kind is ChunkKind.EVENT else entry.kind.name.lower()
-    return f"{time_text(entry.time)} {entry.gateway} {direction:3} {describe_entry(entry, is_raw)}"
+    return f"{time_text(entry.time)} {entry.gateway} {direction:3} {describe_entry(entry, is_raw, name)}"
 
 
-def describe_entry(entry: MessageLogEntry, is_raw: bool) -> str:
+def describe_entry(entry: MessageLogEntry, is_raw: bool, name: MessageNamer = name_message) -> str:
     """Return the part of `format_entry` that follows the time, the gateway and the direction."""
     if entry.kind is ChunkKind.EVENT:
         return _escape(entry.data)
@@ -137,17 +146,17 @@ def describe_entry(entry: MessageLogEntry, is_raw: bool) -> str:
     msg_type = _find_value(entry, Tag.MSG_TYPE)
     omitted = _OMITTED_TAGS if msg_type == LOGON else _OMITTED_TAGS + _LOGON_ONLY_TAGS
     fields = (_format_field(tag, value) for tag, value in split_message(entry.data) if tag not in omitted)
-    return f"{_name_message(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
+    return f"{name(msg_type)}({_escape(msg_type)}) {' '.join(fields)}"
 
 
-def entry_to_json(entry: MessageLogEntry) -> dict[str, object]:
+def entry_to_json(entry: MessageLogEntry, name: MessageNamer = name_message) -> dict[str, object]:
     """Return a line of `ordinal messages --json`. Bytes are decoded as Latin-1."""
     line: dict[str, object] = {"time": entry.time, "gateway": entry.gateway, "kind": entry.kind.name.lower()}
     line["text"] = entry.data.decode("latin-1")
     if entry.kind is not ChunkKind.EVENT:
         line["garbled"] = entry.is_garbled
     if entry.kind is not ChunkKind.EVENT and not entry.is_garbled:
-        line["name"] = _name_message(_find_value(entry, Tag.MSG_TYPE))
+        line["name"] = name(_find_value(entry, Tag.MSG_TYPE))
         line["fields"] = [
             {"tag": tag.decode("latin-1"), "name": FIELD_NAMES.get(tag), "value": value.decode("latin-1")}
             for tag, value in split_message(entry.data)
@@ -195,10 +204,6 @@ def _quote(value: bytes) -> str:
 def _escape(data: bytes) -> str:
     """Escape control characters and other non-ASCII bytes, with which a peer could control the terminal."""
     return data.decode("latin-1").encode("unicode_escape").decode("ascii")
-
-
-def _name_message(msg_type: bytes) -> str:
-    return _message_names().get(msg_type, "UnsupportedMessage")
 
 
 @cache

@@ -10,6 +10,7 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from exchange.records.trading.order_entry import SIDE_CODES, Side
+from exchange.records.trading.reject_reasons import RejectReason
 from gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
 from gateway.fix.codec.framing import TRAILERS, checksum
 from gateway.fix.codec.garbled import has_trailer
@@ -32,6 +33,7 @@ from gateway.fix.session.settings import Limits
 from gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
 from gateway.messages.dictionary.field_table import FIELDS, expand_ranges
 from gateway.messages.dictionary.inbound import BASIC_TAGS, OPTION_TAGS, is_user_defined
+from gateway.messages.rejects import REJECT_MAPPINGS
 from gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
 from ordinal.http.tokens import DEMO
@@ -41,7 +43,8 @@ VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
 """Maximum size of an order, also in a list, and of a cancel, replace or status request. A longer order is rejected."""
 
-DUPLICATE_TEXT = b"DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before"
+DUPLICATE_TEXT = f"DUPLICATE_CL_ORD_ID: {REJECT_MAPPINGS[RejectReason.DUPLICATE_CL_ORD_ID].sentence}".encode()
+"""The gateway's Text(58) for a used ClOrdID. The code alone does not identify that reject: a rule may use it."""
 """The venue's Text(58) for a used ClOrdID, which the sandbox's own rejects have too."""
 
 WRAPPER_ID = b"SANDBOX-WRAPPER"

@@ -336,6 +336,7 @@ def _run_sandbox(command: Command, directory: Path, options: Sequence[str]) -> I
         started, reported_s = time.monotonic(), 0.0
         while True:
             text, waited_s = log.read_text(errors="replace"), time.monotonic() - started
+            # The sandbox chooses its own port. Only the URL counts, and not the words around it.
             if found := re.search(r"(http://\S+)/health/ready\n", text):
                 break
             if process.poll() is not None or waited_s > DEADLINE_S:

@@ -8,7 +8,7 @@ The limits decide outcomes, so a change needs a new transactor version (docs/ref
 import graphlib
 from typing import NamedTuple
 
-from exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, InvalidFunctionError, Signature
+from exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, BuildFault, InvalidFunctionError, Signature
 from exchange.records.ledger.operations import MAX_ARGUMENTS
 
 MAX_MEMORY_PAGES = 32
@@ -48,7 +48,7 @@ _IMMEDIATES = {
     **dict.fromkeys((*_LOADS, *_STORES, _MEMORY_COPY), 2),
 }
 """The number of integers that follow each permitted opcode, except for blocks, br_table and call."""
-_REMEDIES = {
+_RUNTIME_OPCODES = {
     0x11: "call_indirect is not allowed; call functions directly",
     0x40: "memory.grow is not allowed; declare all the memory that the function needs",
 }
@@ -83,15 +83,16 @@ class _ModuleReader:
     def read(self) -> ModuleSummary:
         while self._offset < len(self._binary):
             self._read_section()
-        _check_limit("blocks and branches", self._branches, MAX_BRANCHES)
-        _check_limit("instructions", len(self._opcodes), MAX_INSTRUCTIONS)
-        _check_limit("loops", self._opcodes.count(_LOOP), MAX_LOOPS)
+        _check_limit("blocks and branches", self._branches, MAX_BRANCHES, BuildFault.TOO_MUCH_CODE)
+        _check_limit("instructions", len(self._opcodes), MAX_INSTRUCTIONS, BuildFault.TOO_MUCH_CODE)
+        _check_limit("loops", self._opcodes.count(_LOOP), MAX_LOOPS, BuildFault.TOO_MUCH_CODE)
         try:
             graphlib.TopologicalSorter(dict(enumerate(self._callees))).prepare()
         except graphlib.CycleError:
             raise InvalidFunctionError("recursion is not allowed; use a loop") from None
         if len(self._entry_points) != 1:
-            raise InvalidFunctionError(f"the module must export one function named {ENTRY_POINT} or {WIDE_ENTRY_POINT}")
+            problem = f"the module must export one function named {ENTRY_POINT} or {WIDE_ENTRY_POINT}"
+            raise InvalidFunctionError(problem, BuildFault.NO_ENTRY_POINT)
         name, signature = self._entry_points[0]
         width = 2 if name == WIDE_ENTRY_POINT else 1
         arguments, remainder = divmod(len(signature.parameters.split()), width)
@@ -116,13 +117,15 @@ class _ModuleReader:
         end = self._offset + size
         if section in readers:
             count = self._read_integer()
-            _check_limit(f"definitions in section {section}", count, MAX_DEFINITIONS)
+            _check_limit(f"definitions in section {section}", count, MAX_DEFINITIONS, BuildFault.TOO_MUCH_CODE)
             for _ in range(count):
                 readers[section]()
         elif section == _CUSTOM and (name := self._read_bytes().decode()) in _OBSOLETE_SECTIONS:
             raise InvalidFunctionError(f"the custom section {name} is not allowed; remove it")
+        elif section == _ELEMENT:
+            raise InvalidFunctionError("an element segment is not allowed; remove it", BuildFault.USES_RUNTIME)
         elif section not in (_CUSTOM, _DATA_COUNT):
-            name = {_START: "a start function", _ELEMENT: "an element segment"}.get(section, f"section {section}")
+            name = "a start function" if section == _START else f"section {section}"
             raise InvalidFunctionError(f"{name} is not allowed; remove it")
         self._offset = end
 
@@ -136,8 +139,11 @@ class _ModuleReader:
     def _read_import(self) -> None:
         module, name = self._read_bytes().decode(), self._read_bytes().decode()
         if module != IMPORT_MODULE or name not in IMPORTS or self._read_byte() != _FUNCTION_KIND:
-            remedy = f"import it as a function from {IMPORT_MODULE!a}" if name in IMPORTS else "remove it"
-            raise InvalidFunctionError(f"import {module!a:.40} {name!a:.40} is not a ledger function; {remedy}")
+            problem = f"import {module!a:.40} {name!a:.40} is not a ledger function"
+            if name in IMPORTS:
+                remedy = f"import it as a function from {IMPORT_MODULE!a}"
+                raise InvalidFunctionError(f"{problem}; {remedy}", BuildFault.WRONG_IMPORT_MODULE)
+            raise InvalidFunctionError(f"{problem}; remove it", BuildFault.UNKNOWN_IMPORT)
         self._read_function()
         if self._signatures[-1] != IMPORTS[name]:
             raise InvalidFunctionError(f"import {name} must have the type {IMPORTS[name]}")
@@ -149,10 +155,10 @@ class _ModuleReader:
     def _read_table(self) -> None:
         # Linkers emit a table with one null element even if nothing uses it. No permitted instruction can reach it.
         self._expect(_FUNCREF, "a table of funcref")
-        _check_limit("table elements", self._read_initial_size(), 1)
+        _check_limit("table elements", self._read_initial_size(), 1, BuildFault.USES_RUNTIME)
 
     def _read_memory(self) -> None:
-        _check_limit("memory pages", self._read_initial_size(), MAX_MEMORY_PAGES)
+        _check_limit("memory pages", self._read_initial_size(), MAX_MEMORY_PAGES, BuildFault.TOO_MUCH_MEMORY)
 
     def _read_global(self) -> None:
         self._read_value_type()
@@ -170,7 +176,7 @@ class _ModuleReader:
         for _ in range(self._read_integer()):
             count += self._read_integer()
             self._read_value_type()
-        _check_limit("locals and parameters in one function", count, MAX_LOCALS)
+        _check_limit("locals and parameters in one function", count, MAX_LOCALS, BuildFault.TOO_MUCH_CODE)
         self._callees.append(self._read_expression())
 
     def _read_data(self) -> None:
@@ -203,9 +209,11 @@ class _ModuleReader:
                 self._branches += targets
             elif opcode == _CALL:
                 callees.append(self._read_integer())
+            elif opcode in _RUNTIME_OPCODES:
+                raise InvalidFunctionError(_RUNTIME_OPCODES[opcode], BuildFault.USES_RUNTIME)
             else:
-                default = f"opcode {opcode:#x} at offset {self._offset - 1} is not allowed; use integer instructions"
-                raise InvalidFunctionError(_REMEDIES.get(opcode, default))
+                problem = f"opcode {opcode:#x} at offset {self._offset - 1} is not allowed; use integer instructions"
+                raise InvalidFunctionError(problem)
         return callees
 
     def _read_block_type(self) -> None:
@@ -251,6 +259,6 @@ class _ModuleReader:
         return self._binary[self._offset - 1]
 
 
-def _check_limit(subject: str, count: int, limit: int) -> None:
+def _check_limit(subject: str, count: int, limit: int, build_fault: BuildFault | None = None) -> None:
     if count > limit:
-        raise InvalidFunctionError(f"the module has {count} {subject}; use at most {limit}")
+        raise InvalidFunctionError(f"the module has {count} {subject}; use at most {limit}", build_fault)

@@ -5,6 +5,7 @@ needs a new transactor version (docs/reference/limits.md).
 """
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
 FUEL = 100_000
@@ -24,8 +25,26 @@ _INSTRUMENT = "#"
 IMPORT_MODULE = "ledger"
 
 
+class BuildFault(Enum):
+    """A reason for rejecting a module that other compiler flags may remove."""
+
+    TOO_LARGE = auto()
+    TOO_MUCH_CODE = auto()
+    TOO_MUCH_MEMORY = auto()
+    USES_RUNTIME = auto()
+    """It has function pointers or grows its memory, as a language's standard library does."""
+    NO_ENTRY_POINT = auto()
+    WRONG_IMPORT_MODULE = auto()
+    UNKNOWN_IMPORT = auto()
+    DISABLED_FEATURE = auto()
+
+
 class InvalidFunctionError(ValueError):
     """A module cannot be registered. The message gives the reason and the remedy."""
+
+    def __init__(self, message: str, build_fault: BuildFault | None = None) -> None:
+        super().__init__(message)
+        self.build_fault = build_fault
 
 
 class TrapError(Exception):

@@ -1,13 +1,12 @@
 """Validates functions, and holds the binaries of the registered ones. Their versions and digests are in LedgerState."""
 
-import re
 from collections.abc import Iterator, Mapping
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from exchange.decoding.decoder import Part
-from exchange.ledger.functions.host import InvalidFunctionError
+from exchange.ledger.functions.host import BuildFault, InvalidFunctionError
 from exchange.records.ledger.transactions import FunctionChanged
 
 if TYPE_CHECKING:
@@ -19,25 +18,25 @@ MAX_SOURCE_BYTES = 1024 * 1024
 _MAGIC = b"\0asm"
 _DIAGNOSTIC_CHARACTERS = 300
 _COMPILER_FLAGS = {
-    r"has \d+ bytes": ("-Os -Wl,--strip-all", "-O -C lto -C strip=symbols"),
-    r"has \d+ (definitions|instructions|blocks|loops|locals)": ("-Os", "-C opt-level=s -C lto"),
-    "memory pages": ("-Wl,-z,stack-size=16384", "-C link-arg=-zstack-size=16384"),
-    "table elements|element segment|call_indirect|memory.grow": (
+    BuildFault.TOO_LARGE: ("-Os -Wl,--strip-all", "-O -C lto -C strip=symbols"),
+    BuildFault.TOO_MUCH_CODE: ("-Os", "-C opt-level=s -C lto"),
+    BuildFault.TOO_MUCH_MEMORY: ("-Wl,-z,stack-size=16384", "-C link-arg=-zstack-size=16384"),
+    BuildFault.USES_RUNTIME: (
         "-nostdlib -Os, without function pointers",
         "#![no_std] and -O -C lto, without formatting or trait objects",
     ),
-    "must export": ("-Wl,--export=execute", "--crate-type cdylib and #[unsafe(no_mangle)]"),
-    "import it as": (
+    BuildFault.NO_ENTRY_POINT: ("-Wl,--export=execute", "--crate-type cdylib and #[unsafe(no_mangle)]"),
+    BuildFault.WRONG_IMPORT_MODULE: (
         '__attribute__((import_module("ledger"), import_name("NAME")))',
         '#[link(wasm_import_module = "ledger")]',
     ),
-    "is not a ledger function": (
+    BuildFault.UNKNOWN_IMPORT: (
         "--target=wasm32 -nostdlib -Wl,--no-entry, without -c or -Wl,--import-memory",
         "--target wasm32-unknown-unknown and #![no_std]",
     ),
-    "disabled feature": ("-mcpu=mvp, without -msimd128", "-C target-cpu=mvp, without -C target-feature"),
+    BuildFault.DISABLED_FEATURE: ("-mcpu=mvp, without -msimd128", "-C target-cpu=mvp, without -C target-feature"),
 }
-"""What helps with clang and with rustc, by a pattern in the error message. The first match counts."""
+"""What helps with clang and with rustc."""
 
 
 class FunctionRegistry:
@@ -100,21 +99,20 @@ def validate_function(source: bytes) -> bytes:
     is_binary = source.startswith(_MAGIC)
     try:
         if len(source) > MAX_SOURCE_BYTES:
-            raise InvalidFunctionError(f"the source has {len(source)} bytes; use at most {MAX_SOURCE_BYTES}")
+            raise InvalidFunctionError(
+                f"the source has {len(source)} bytes; use at most {MAX_SOURCE_BYTES}", BuildFault.TOO_LARGE
+            )
         binary = source if is_binary else assemble(source)
         Sandbox(binary)
     except InvalidFunctionError as error:
         message = str(error)
         if error.__cause__ is not None:
             # wasmtime's diagnostic depends on the environment, so only this copy of the message includes it.
+            # It is one text, which may end with a backtrace.
             diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
             message += f": {diagnostic[:_DIAGNOSTIC_CHARACTERS]}"
-        raise InvalidFunctionError(message + (_suggest_flags(str(error)) if is_binary else "")) from None
+        if is_binary and error.build_fault is not None:
+            clang, rustc = _COMPILER_FLAGS[error.build_fault]
+            message += f" (clang: {clang}; rustc: {rustc})"
+        raise InvalidFunctionError(message) from None
     return binary
-
-
-def _suggest_flags(message: str) -> str:
-    for pattern, (clang, rustc) in _COMPILER_FLAGS.items():
-        if re.search(pattern, message):
-            return f" (clang: {clang}; rustc: {rustc})"
-    return ""

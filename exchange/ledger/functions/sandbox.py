@@ -8,6 +8,7 @@ import wasmtime
 from exchange.ledger.functions.analysis import WIDE_ENTRY_POINT, ModuleSummary, analyse_module
 from exchange.ledger.functions.host import (
     FUEL,
+    BuildFault,
     HostCall,
     InvalidFunctionError,
     OutOfFuelError,
@@ -87,12 +88,16 @@ def assemble(text: bytes) -> bytes:
 def _compile(binary: bytes) -> tuple[ModuleSummary, wasmtime.Module]:
     """Validate and compile a binary. The cache lets a first call reuse the work of its registration."""
     if len(binary) > MAX_BINARY_BYTES:
-        raise InvalidFunctionError(f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}")
+        raise InvalidFunctionError(
+            f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}", BuildFault.TOO_LARGE
+        )
     engine = _create_engine()
     try:
         wasmtime.Module.validate(engine, binary)
     except wasmtime.WasmtimeError as error:
-        raise InvalidFunctionError("the module is malformed or uses a disabled feature") from error
+        raise InvalidFunctionError(
+            "the module is malformed or uses a disabled feature", BuildFault.DISABLED_FEATURE
+        ) from error
     return analyse_module(binary), wasmtime.Module(engine, binary)
 
 

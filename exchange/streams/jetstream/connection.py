@@ -46,6 +46,7 @@ _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
 # nats-py upgrades to TLS without telling its stream protocol, so asyncio would print this at every disconnect.
+# Only the text identifies asyncio's warning.
 logging.getLogger("asyncio").addFilter(lambda record: "eof_received() has no effect" not in record.getMessage())
 
 Headers = dict[str, str] | None
@@ -144,6 +145,10 @@ class Connection:
     def is_stopped(self) -> bool:
         """Whether the connection has failed or is closed."""
         return self._closing or self.failed.done()
+
+    def find_server_failure(self, url: str) -> str | None:
+        """Return why a server could not be connected to, if the connection is still looking for one."""
+        return self._chooser.failures.get(url) if self.is_cluster_unreachable and not self.is_stopped else None
 
     def start(self) -> None:
         """Connect, and fail over whenever the connection is lost."""

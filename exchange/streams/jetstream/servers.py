@@ -113,6 +113,8 @@ class ServerChooser:
         on_closed: Callable[[], None],
         on_denied: Callable[[StreamClientError], None],
     ) -> None:
+        self.failures: dict[str, str] = {}
+        """Why each server could not be used, by its URL, when `connect` last found none."""
         self._address = address
         self._process = process
         self._inbox = inbox
@@ -147,7 +149,8 @@ class ServerChooser:
 
         chosen = await _choose(links, is_usable, settles_for_any=True)
         if chosen is None:
-            reasons = ", ".join(f"{link.url} ({failures.get(link.url, 'connection lost')})" for link in links)
+            self.failures = {link.url: failures.get(link.url, "connection lost") for link in links}
+            reasons = ", ".join(f"{url} ({reason})" for url, reason in self.failures.items())
             raise rejections[0] if rejections else ConnectionError(f"no NATS server is reachable: {reasons}")
         for rejection in rejections:
             log.warning("NATS server skipped", reason=reason_of(rejection))

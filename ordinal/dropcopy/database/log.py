@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from enum import Enum
 from typing import Any, Literal, NamedTuple
 
 from sqlalchemy import Connection, Row, insert, select
@@ -67,6 +68,33 @@ def record_decision(connection: Connection, kind: str, who: str, why: str, now: 
     """Add a decision about the books to the audit trail. It resolves no hole and skips no message."""
     values = {"consumer": "trades", "first_position": 0, "last_position": 0, "kind": kind, "who": who, "why": why}
     connection.execute(insert(resolutions).values(**values, resolved_at=now))
+
+
+class LossKind(Enum):
+    """What the venue has lost, if that is the cause of an unrecoverable hole. It decides the remedy.
+
+    The table `holes` has no column for it, so it is stored as a mark before or after the text in `detail`. Each value
+    is that pair of marks. They are part of the database's format: rows of earlier releases have them too.
+    """
+
+    ALL_DATA = "", "; use a new database"
+    """The venue has started afresh, and will reuse ExecIDs. An operator should not resolve the hole."""
+    LATEST_RECORDS = f"{DATA_LOST}: ", ""
+    """The venue has announced a restore. The text is that of its News(B), which `parse_losses` reads."""
+
+    def encode_detail(self, text: str) -> str:
+        """Return the `detail` of a hole of this kind."""
+        before, after = self.value
+        return f"{before}{text}{after}"
+
+
+def decode_loss_kind(detail: str) -> LossKind | None:
+    """Return the kind of loss that a hole's `detail` is marked with, if any."""
+    for kind in LossKind:
+        before, after = kind.value
+        if detail.startswith(before) and detail.endswith(after):
+            return kind
+    return None
 
 
 class VenueLoss(NamedTuple):

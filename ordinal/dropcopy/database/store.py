@@ -57,7 +57,7 @@ def build_engine(text: str) -> Engine:
     try:
         url = make_url(text)
     except (ArgumentError, ValueError):
-        raise InvalidInputError(f"database: not a URL; {_ALLOWED}") from None
+        raise InvalidInputError(f"not a URL; {_ALLOWED}", key="database") from None
     if url.drivername == "sqlite" and url.database and url.database != ":memory:" and not url.host:
         # Lock files are named after the real path, so that a symbolic link cannot bypass them.
         url = url.set(database=str(Path(url.database).resolve()))
@@ -66,7 +66,7 @@ def build_engine(text: str) -> Engine:
         return engine
     if url.drivername in ("postgres", "postgresql", "postgresql+psycopg"):
         return _build_postgresql_engine(url)
-    raise InvalidInputError(f"database: {url.set(query={})} is not allowed; {_ALLOWED}")
+    raise InvalidInputError(f"{url.set(query={})} is not allowed; {_ALLOWED}", key="database")
 
 
 def _configure_sqlite(connection: sqlite3.Connection, _: object) -> None:
@@ -82,7 +82,7 @@ def _build_postgresql_engine(url: URL) -> Engine:
         )
     except ImportError:
         remedy = format_install_remedy("psycopg[binary]")
-        raise InvalidInputError(f"database: PostgreSQL needs psycopg; {remedy}") from None
+        raise InvalidInputError(f"PostgreSQL needs psycopg; {remedy}", key="database") from None
 
 
 class Database:
@@ -118,20 +118,21 @@ class Database:
 
     def verify(self, identity: str) -> None:
         """Raise InvalidInputError unless the database has the current schema and belongs to this source."""
-        absent = f"database: {self.name} has no drop-copy tables; create them with `{format_command('dropcopy run')}`"
+        absent = f"{self.name} has no drop-copy tables; create them with `{format_command('dropcopy run')}`"
         if self.file and not self.file.exists():
-            raise InvalidInputError(absent)
+            raise InvalidInputError(absent, key="database")
         with self.read() as connection:
             if not (version := _read_version(connection)):
-                raise InvalidInputError(absent)
+                raise InvalidInputError(absent, key="database")
             if version != VERSION:
                 raise InvalidInputError(
-                    f"database: {self.name} has schema {version}, not {VERSION};"
-                    " use a new database, or the version of Ordinal that created this one"
+                    f"{self.name} has schema {version}, not {VERSION};"
+                    " use a new database, or the version of Ordinal that created this one",
+                    key="database",
                 )
             if (owner := connection.scalar(select(source.c.identity))) != identity:
                 raise InvalidInputError(
-                    f"database: {self.name} holds source {owner}, not {identity}; use one database per source"
+                    f"{self.name} holds source {owner}, not {identity}; use one database per source", key="database"
                 )
 
     @contextmanager
@@ -215,7 +216,7 @@ class Database:
             raise
 
     def _unavailable(self, reason: str) -> DatabaseUnavailableError:
-        return DatabaseUnavailableError(f"database: {self.name} is unavailable: {reason}")
+        return DatabaseUnavailableError(f"{self.name} is unavailable: {reason}", key="database")
 
 
 @dataclass(frozen=True)

@@ -27,10 +27,10 @@ from ordinal.dropcopy.database.log import (
     DATA_LOST,
     SETTLEMENT_TEXT,
     LogRow,
+    LossKind,
     ResolutionKind,
     parse_losses,
 )
-from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 
 _REPLAY_MARGIN_NS = 5 * SECOND_NS
@@ -363,11 +363,12 @@ class FeedVerifier:
         state.has_baseline, state.last_not_delivered, self._replay = False, ("", 0), None
         if HoleKind.UNANNOUNCED_RESET in state.hole_kinds:  # it is explained, and no sign of a new venue
             state.hole_kinds = state.hole_kinds - {HoleKind.UNANNOUNCED_RESET} | {HoleKind.SESSION_RESET}
-        return _build_hole(row, HoleKind.UNRECOVERABLE, f"{DATA_LOST}: {text}")
+        return _build_hole(row, HoleKind.UNRECOVERABLE, LossKind.LATEST_RECORDS.encode_detail(text))
 
     def _on_data_lost(self, evidence: str, row: LogRow) -> Hole:
         self._state = _FeedState()
-        return self._give_up(f"the venue lost its data ({evidence}) and will reuse ExecIDs; {USE_NEW_DATABASE}", row)
+        text = f"the venue lost its data ({evidence}) and will reuse ExecIDs"
+        return self._give_up(LossKind.ALL_DATA.encode_detail(text), row)
 
     def _give_up(self, detail: str, row: LogRow) -> Hole:
         """Leave the open holes to the operator, and return one more that explains why."""

@@ -60,6 +60,7 @@ _EARLY_LOGOUT_NS = 10 * SECOND_NS
 """How long before a reset a Logout counts as the scheduled one. It allows only for a difference between the clocks."""
 _MAX_REJECTION_BYTES = 500
 _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
+"""Most FIX engines name the number that they expect only in the Text(58) of their Logout."""
 _WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
 
 

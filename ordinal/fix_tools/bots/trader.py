@@ -19,6 +19,7 @@ from ordinal.fix_tools.requests import (
     read_text,
 )
 
+# A bot is an ordinary FIX client. A reject has a code, but FIX has no field for the limit, which is only in Text(58).
 _RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
 _LIMIT = re.compile(r", limit ([0-9.]+)")
 _REACH = re.compile(r"(?:long|short) ([0-9.]+) with all open \w+, limit ([0-9.]+)")

@@ -11,7 +11,7 @@ import msgspec
 from exchange.record_text import printable, time_text
 from exchange.records.trading.entities import find_token_name
 from gateway.message_log.files import ChunkKind, MessageLogEntry
-from ordinal.history.messages import entry_to_json, format_entry, search_messages
+from ordinal.history.messages import entry_to_json, format_entry, name_message, search_messages
 from ordinal.sandbox.wire import decode_text, from_wire_text, mask_credentials
 
 WIRE_LOG_BYTES = 8 * 1024 * 1024
@@ -26,7 +26,6 @@ BF:UserResponse BN:ExecutionAck
 """
 _OTHER_NAMES = {msg_type: name for msg_type, _, name in (it.partition(":") for it in _OTHER_MESSAGES.split())}
 """By MsgType, the names of common messages that the venue does not support."""
-_UNSUPPORTED = re.compile(r"UnsupportedMessage(?=\((\w*)\))")
 _ESCAPED = re.compile(r"\\\\|((?:\\x[89a-f][0-9a-f])+)")
 _ENTRY_BYTES = 200
 _NUMBERS = itertools.count(1)
@@ -95,13 +94,15 @@ def selects(name: str, session: str) -> bool:
     return not name or name in (session, find_token_name(session))
 
 
+def _name_any_message(msg_type: bytes) -> str:
+    """Name a message, also if the venue lacks it, because a rule can still answer or send it."""
+    return name_message(msg_type, _OTHER_NAMES.get(msg_type.decode("latin-1"), "Message"))
+
+
 def present_entry(entry: MessageLogEntry) -> LoggedMessage:
     """Convert an entry of a WireLog, which has its session as `gateway` and its number as `connection`."""
-    values = entry_to_json(entry) | {"time": time_text(entry.time), "line": format_entry(entry, is_raw=False)}
-    line = str(values["line"])
-    if values.get("name") == "UnsupportedMessage" and (found := _UNSUPPORTED.search(line)):
-        name = _OTHER_NAMES.get(found[1], "Message")
-        values |= {"name": name, "line": line.replace(found[0], name, 1)}
+    line = format_entry(entry, is_raw=False, name=_name_any_message)
+    values = entry_to_json(entry, _name_any_message) | {"time": time_text(entry.time), "line": line}
     shown = msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)
     if entry.data.isascii():
         return shown

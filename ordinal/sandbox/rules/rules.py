@@ -329,6 +329,7 @@ def _parse_text(text: str) -> dict[str, Any]:
     try:
         tables: dict[str, Any] = parse_json(text) if _is_json(text) else tomllib.loads(text, parse_float=str)
     except (ValueError, RecursionError) as error:
+        # Before Python 3.14, tomllib gives the line only in its message.
         line = re.search(r"line \d+", reason := reason_of(error))
         place = line[0] if line else f"line {max(1, len(text.splitlines()))}"
         raise InvalidRulesError(f"not JSON: {reason}" if _is_json(text) else f"{place}: not TOML: {reason}") from error

@@ -127,6 +127,11 @@ def test_a_new_database_is_the_only_remedy_after_the_venue_lost_its_data():
     assert health.problems == ["source: HOLE: hole 3 at log position 10: data lost; use a new database"]
 
 
+def test_a_restore_of_the_venue_asks_for_a_review_of_the_lost_fills():
+    (problem,) = assess(holes=(OpenHole(3, 10, "unrecoverable", NOW, "DATA_LOST: sym-1 lost positions"),)).problems
+    assert "lists the booked fills that the venue no longer has" in problem
+
+
 def test_skipping_is_not_suggested_for_a_failed_reporting_write():
     reporting = replace(TRADES, name="reporting", stop_code="REPORTING_WRITE_FAILED", stop_detail="disk full")
     health = assess_health(Facts(SOURCE, (TRADES, reporting), ()), make_config(reporting={"directory": "x"}), NOW)

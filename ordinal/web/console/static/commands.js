@@ -35,7 +35,10 @@ const overdraftField = () =>
   restrict("administrator", field("If this overdraws a checked member", select("overdraft", OVERDRAFT), "wide"));
 const allowOverdraft = ({ overdraft }) => omitEmpty({ allow_overdraft: Boolean(overdraft) });
 
-/** Return a command's result without its list of log positions. */
+/**
+ * Return a command's result without its list of log positions.
+ * The API has them only in the message. If the operator service words them differently, they are merely shown.
+ */
 function summarize({ message }) {
   return message.replace(/: \S+ position \d+(, \S+ position \d+)*( and \d+ more)?$/gm, "");
 }

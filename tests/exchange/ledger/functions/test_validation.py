@@ -110,6 +110,8 @@ def test_invalid_source_is_rejected(source: bytes, message: str) -> None:
     [
         ("(memory 33)", "rustc: -C link-arg=-zstack-size=16384"),
         ("(table 18 funcref)", "rustc: #![no_std]"),
+        ("(memory 1) (func i32.const 1 memory.grow drop)", "rustc: #![no_std]"),
+        (f"(func (local {'i32 ' * 5000}))", "rustc: -C opt-level=s"),
         ('(import "env" "credit" (func (param i32 i32 i64)))', 'clang: __attribute__((import_module("ledger"),'),
         ('(import "env" "memory" (memory 1))', "-Wl,--import-memory"),
         ("(func v128.const i64x2 0 0 drop)", "clang: -mcpu=mvp"),
