@@ -9,7 +9,7 @@ process is disconnected, for example by an old copy of the servers' disks. So af
 sign of a replacement, the task first *verifies* that the log still has the latest applied message. Until then, every
 live message counts as early (architecture, rule 13).
 
-The whole and the filtered tailer catch up with this same loop. `CatchUpPolicy` is all in which they differ.
+The whole and the filtered tailer catch up with this same loop. They differ only in their `CatchUpPolicy`.
 """
 
 import asyncio

@@ -69,7 +69,10 @@ class _Scope(Enum):
 
 
 class FilteredTailer:
-    """Keeps the followed streams of `known` current. It follows none at first."""
+    """Keeps the followed streams of `known` current. It follows none at first.
+
+    Until it becomes whole, it takes the place of its `LogTailer` as the `CatchUpPolicy`.
+    """
 
     needs_every_message = False
 

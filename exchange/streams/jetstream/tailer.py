@@ -29,7 +29,10 @@ from exchange.streams.jetstream.log_reader import NatsLogReader
 
 
 class LogTailer:
-    """Keeps the fold of a whole log current. It probes the leader at the first beat after a silence of `poll_s`."""
+    """Keeps the fold of a whole log current, and is the `CatchUpPolicy` for that.
+
+    It probes the leader at the connection's first beat after a silence of `poll_s`.
+    """
 
     needs_every_message = True
 
