@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
 from exchange.hosting.local_storage import load_sequencer_mark, locate_mark, locate_sequencer
 from exchange.hosting.pending_commands import PendingCommands
-from exchange.hosting.pending_feed import PendingFeed
+from exchange.hosting.pending_publisher import PendingPublisher
 from exchange.hosting.process_config import ProcessConfig, build_retention
 from exchange.hosting.service import Service, exit_code_for
 from exchange.record_text import time_text
@@ -31,6 +31,7 @@ from exchange.streams.certificate import Certificate
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.memory import MemoryServer
 from exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
+from exchange.streams.local.replication.durable_mark import MarkKeeper, save_empty_mark
 from exchange.streams.local.replication.repair import (
     CHECK_COMMITTER,
     ConflictingLogError,
@@ -40,7 +41,6 @@ from exchange.streams.local.replication.repair import (
     load_accepted_loss,
     repair,
 )
-from exchange.streams.local.replication.settled_mark import MarkKeeper, save_empty_mark
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from exchange.streams.local.storage.catalog_keeper import CatalogKeeper
@@ -81,9 +81,9 @@ async def run_sequencer(
         if isinstance(error, OSError) and error.errno == ENOSPC:
             await service.wait_for_free_space(disk, log_directory(_find_directory(config)), limits.log_free_bytes)
         return exit_code_for(error)
-    feed = PendingFeed(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
+    publisher = PendingPublisher(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
     try:
-        feed.start()
+        publisher.start()
     except OSError as error:  # orders must not trade while a kill switch may be pending
         log.error("pending commands cannot be read", reason=reason_of(error))
         sequencer.close()
@@ -112,7 +112,7 @@ async def run_sequencer(
         memory.close()
     for server in servers:
         server.close()
-    feed.close()
+    publisher.close()
     retaining.cancel()
     cataloging.cancel()
     scrubbing.cancel()
@@ -170,7 +170,7 @@ async def _start(
     sequencer.accepts_clock = config.accepts_clock
     await _wait_until_begun(sequencer, committers, limits.committer_wait_s)
     starts = repaired.reader.table.starts
-    mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
+    mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.durable)
     remove_permit(data_dir, disk)
     if loss is not None:
         delete_accepted_loss(data_dir, disk)

@@ -14,8 +14,8 @@ from gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
 from gateway.order_entry.connection_state import SessionConnectionState
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.delivery.backlog_reader import BacklogReader
 from gateway.sessions.delivery.dispatcher import ReportDispatcher
-from gateway.sessions.delivery.feed_reader import FeedReader
 from gateway.sessions.journal import JournalState, SessionJournal
 from gateway.sessions.owned_session import OwnedSession
 from gateway.sessions.replayer import Replayer
@@ -32,12 +32,12 @@ def fencing_tokens_lost(_: World) -> Iterator[Replacement]:
         for stream in self.streams:
             stream.fencing_token = 0
 
-    def resume_from_end(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def resume_from_end(self: OwnedWriter, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         if not self.starts_at_end and end > self.next:
             payloads = [payload for _, _, run in self._retained for payload in run.payloads]
             self.restart(StreamPosition(end))
             self.stage(payloads, LogTimeNs(0))
-        opened(self, number, end, settled)
+        opened(self, number, end, durable)
 
     yield Appender, "__init__", init_without_tokens
     yield OwnedWriter, "opened", resume_from_end
@@ -82,9 +82,9 @@ def reports_by_partition(_: World) -> Iterator[Replacement]:
     original = ReportDispatcher.on_records
 
     def on_records(self: ReportDispatcher, run: Any) -> None:
-        feed = self._feeds.get(run.stream)
-        if feed is not None:
-            feed.end = min(feed.end, run.first)
+        stream = self._streams.get(run.stream)
+        if stream is not None:
+            stream.end = min(stream.end, run.first)
         original(self, run)
 
     yield ReportDispatcher, "on_records", on_records
@@ -121,13 +121,13 @@ def jump_without_poss_resend(_: World) -> Iterator[Replacement]:
     yield SessionAcquirer, "_recover_state", recover_state
 
 
-def unsettled_logon(_: World) -> Iterator[Replacement]:
-    """Answer a Logon before the journal is settled up to it."""
+def logon_before_durable(_: World) -> Iterator[Replacement]:
+    """Answer a Logon before the journal is durable up to it."""
 
     async def without_waiting(*_: Any) -> None:
         """Return immediately."""
 
-    yield OwnedWriter, "wait_settled", without_waiting
+    yield OwnedWriter, "wait_until_durable", without_waiting
 
 
 def reset_drops_unacked(_: World) -> Iterator[Replacement]:
@@ -159,10 +159,10 @@ def no_journal_republish(_: World) -> Iterator[Replacement]:
     """Make the journal writer continue from the surviving end in a new epoch, without republishing lost records."""
     original = OwnedWriter.opened
 
-    def opened(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def opened(self: OwnedWriter, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         if self.partition == SESSION and end < self.next and not self.starts_at_end:
             self.restart(StreamPosition(end))
-        original(self, number, end, settled)
+        original(self, number, end, durable)
 
     yield OwnedWriter, "opened", opened
 
@@ -178,7 +178,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         except _NotRepublishedError:
             return
 
-    async def read_range(self: FeedReader, stream: str, first: StreamPosition, count: int | None) -> list[bytes]:
+    async def read_range(self: BacklogReader, stream: str, first: StreamPosition, count: int | None) -> list[bytes]:
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         try:
             payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, first, count)
@@ -189,7 +189,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         return payloads
 
     yield Replayer, "_messages_of", messages_of
-    yield FeedReader, "_read_range", read_range
+    yield BacklogReader, "_read_range", read_range
 
 
 class _NotRepublishedError(Exception):
@@ -200,7 +200,7 @@ SESSION_MUTATIONS: dict[str, Callable[[World], Iterator[Replacement]]] = {
     mutation.__name__: mutation
     for mutation in (
         fencing_tokens_lost, fenced_owner_reclaims, stale_session_state, reports_by_partition, no_seq_num_jump,
-        jump_without_poss_resend, no_journal_republish, unsettled_logon, reset_drops_unacked, sequenced_twice,
+        jump_without_poss_resend, no_journal_republish, logon_before_durable, reset_drops_unacked, sequenced_twice,
         gap_filled_report, partial_mass_cancel, partial_cancel_on_disconnect, logout_during_resend,
     )
 }  # fmt: skip

@@ -166,7 +166,9 @@ async def get_balances(context: Context, parameters: _Balances) -> responses.Bal
     balances = presenter.present_balances(queries.balances(account))
     overdrawn = presenter.present_amounts(queries.overdrafts(account))
     found = responses.Balances(account, balances, account in queries.frozen, overdrawn)
-    return found if parameters.settled == "all" else found.omit_empty(set(filter(queries.is_settled, balances)))
+    return (
+        found if parameters.settled == "all" else found.omit_empty(set(filter(queries.is_settled_contract, balances)))
+    )
 
 
 async def get_booked(context: Context, parameters: _Account) -> responses.Booked:
@@ -233,8 +235,8 @@ async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
     token, account = context.token, parameters.account or None
     check_account(token, account)
     assert context.service is not None and context.statements is not None
-    settled = End(context.service.status().position)
-    return await context.statements.build(StatementJob(parameters.day, account, settled, token, parameters.final))
+    durable = End(context.service.status().position)
+    return await context.statements.build(StatementJob(parameters.day, account, durable, token, parameters.final))
 
 
 async def list_assets(context: Context, parameters: Request) -> list[responses.Asset]:

@@ -129,7 +129,7 @@ async def test_order_read_together_with_a_reset_keeps_the_old_sequence_index(run
     await client.send(order + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
     assert [text[:5] for text in await client.frames(2)] == ["35=A|", "35=8|"]
     assert (running.fix().sequence_index, running.session().in_flight) == (3, 0)
-    (record,) = [found for found in running.settled("sym-1") if found.stream == "orders/ACME/ACME-1"]
+    (record,) = [found for found in running.durable("sym-1") if found.stream == "orders/ACME/ACME-1"]
     request = decode_order_stream(record.payload)
     assert (type(request), request.sequence_index, request.msg_seq_num, request.cl_ord_id) == (NewOrder, 2, 2, "A1")
 
@@ -199,7 +199,7 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
             assert not running.is_live()
             acme.vanish()
         await selling
-        reports = running.gateway._dispatchers["user-1"]._feeds["sym-1/ACME"]
+        reports = running.gateway._dispatchers["user-1"]._streams["sym-1/ACME"]
         await until(lambda: reports.end == 6_001)  # an acceptance and 6,000 fills
         await running.released()
         acme = await running.logging_on(number=acme.number)
