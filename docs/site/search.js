@@ -12,7 +12,8 @@ const STOP_WORDS = new Set(
   "a an and are at be by can do does for from how i in is it me my of on or the to what where why with".split(" "),
 );
 
-// What a newcomer may type, and the term that the pages use. Both are searched for. The entries apply in turn.
+// What a newcomer may type, and the term that the headings use. Both are searched for. The entries apply in turn.
+// Put a term of the field in the pages first (tests/tidy/test_search_terms.py), and here only if it still ranks badly.
 const TERMS = [
   [/\b(api|access) keys?\b/, "token"],
   [/\b(user|customer)s?\b(?! (partition|stream))/, "member"],
@@ -21,18 +22,13 @@ const TERMS = [
   [/\b(create|register)\b/, "add"],
   [/\badd (an? )?instrument/, "list an instrument"],
   [/\badd (an? )?account|\bsign.?up\b/, "add a member"],
-  [/\b(amend|modify|edit)\b(?=.* order)/, "replace"],
+  [/\bedit\b(?=.* order)/, "replace"],
   [/\blog ?in\b/, "logon"],
   [/\b(forgot|forgotten|lost|reset)\b(?=.* password)/, "change"],
-  [/\bstop.loss\b/, "stop orders"],
-  [/\bhigh availability\b|\bredundancy\b/, "run a cluster"],
+  [/\bredundancy\b/, "high availability"],
   [/\brate.limit\w*/, "throttling"],
-  [/\b(market|opening) hours\b/, "trading hours"],
-  [/\bprofit( and loss)?\b|\bp&l\b/, "pnl"],
-  [/\bcommissions?\b/, "fees"],
   [/\b(pause|suspend)\b/, "halt"],
   [/\b(undo|reverse|cancel)\b(?=.* trade\b)/, "bust"],
-  [/\bhistorical( data)?/, "download history"],
   [/\bquickfix (for )?java\b/, "quickfix/j"],
   [/\bssl\b/, "tls"],
 ];
