@@ -2,6 +2,7 @@
 
 from bisect import insort
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import assert_never
 from zlib import crc32
 
@@ -54,7 +55,7 @@ from exchange.records.trading.credit import (
 )
 from exchange.records.trading.entities import Participant
 from exchange.records.trading.reference_data import LimitSet, ParticipantSet
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, Rules, find_rules
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
@@ -68,7 +69,6 @@ _TRADING = (TradeExecuted, ConvertPositions)
 _OTHER_TRADE_RECORDS = (TradeBusted, TradeCorrected, TradeNotCleared)
 _MOVEMENTS = frozenset((Transfer, Deposit, Withdrawal))
 """The most frequent submissions, which `apply` tests for first."""
-_RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
@@ -111,7 +111,7 @@ def hash_reference(reference: str) -> int:
     return crc32(reference.encode()) % REFERENCE_BUCKETS
 
 
-class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
+class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     """The state after transaction `last_id`. Only applying a transaction changes it. Tables are in insertion order."""
 
     last_id: int = 0
@@ -143,9 +143,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The exact amounts by account and asset, unless they are 0."""
     lost_ids: list[tuple[int, int]] = []
     """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
-    rules: int = Rules.RELEASE_1_0
+    rules_number: int = msgspec.field(default=FIRST_RULES, name="rules")
+    """As the log has it. `rules` follows from it."""
     checked: dict[str, None] = {}
-    """The credit-checked participants. It is empty under the rules of release 1.0, which block no overdrawn account."""
+    """The credit-checked participants. It is empty before the rule `blocks_accounts`."""
     overdrawn: dict[str, int] = {}
     """Those that are beyond a line, each with the id of the transaction since which it has been."""
     max_prices: dict[str, Amount] = {}
@@ -159,9 +160,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     amendments: dict[str, dict[str, int]] = {}
     """By trades stream and account, the number of busts and corrections since that trade."""
     trades_noted_since: UtcNs | None = None
-    """The time before which these two tables may have missed a trade. None under the rules of release 1.0."""
+    """The time before which these two tables may have missed a trade. None before the rule `tracks_last_trades`."""
     holdings: Holdings = {}
-    """It is empty under the rules of release 1.0."""
+    """It is empty before the rule `tracks_holdings`."""
+
+    @cached_property
+    def rules(self) -> Rules:
+        """The rules that the transactor follows. Change them only with `set_rules`."""
+        return find_rules(self.rules_number)
+
+    def set_rules(self, number: int) -> None:
+        """Follow the rules that a LimitSet with this value selects."""
+        self.rules_number, self.rules = number, find_rules(number)
 
     @property
     def count(self) -> int:
@@ -208,7 +218,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
 
         Converting a contract with many holders takes several ticks, and this cash must not be spent meanwhile.
         """
-        if not self.converting or account not in self.checked or self.rules < Rules.RELEASE_1_5:
+        if not self.converting or account not in self.checked or not self.rules.counts_unconverted_positions:
             return 0
         proceeds = 0
         for name in self.converting:
@@ -331,7 +341,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         self.apply_entries(transaction.id, transaction.entries, isinstance(operation, _TRADING))
         if type(operation) is not TradeExecuted:
             self._apply_after_entries(transaction)
-        elif transaction.entries and self.rules >= _RELEASE_1_1:
+        elif transaction.entries and self.rules.tracks_holdings:
             record_trade(self.holdings, transaction)
         for alert in details.alerts:
             self.alert_counts[alert.reason] = self.alert_counts.get(alert.reason, 0) + 1
@@ -347,7 +357,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if not is_trading and entry.amount:
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
-        if self.converting and self.rules >= Rules.RELEASE_1_5:
+        if self.converting and self.rules.counts_unconverted_positions:
             # A position that has yet to be converted counts as cash, so an entry alone does not show an overdraft.
             for name in dict.fromkeys(entry.account for entry in entries):
                 self._review(name)
@@ -385,18 +395,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     def _apply_after_entries(self, transaction: Transaction) -> None:
         """Update the holdings and the overdrafts, which depend on the new balances."""
         operation = transaction.operation
-        if transaction.entries and self.rules >= _RELEASE_1_1:
+        if transaction.entries and self.rules.tracks_holdings:
             if isinstance(operation, TradeExecuted):  # a bust or a correction
                 record_trade(self.holdings, transaction)
             elif type(operation) is ConvertPositions:
                 record_settlement(self.holdings, operation.asset, transaction.entries)
-        if type(operation) is ParticipantSet and self.rules >= _RELEASE_1_1:
+        if type(operation) is ParticipantSet and self.rules.blocks_accounts:
             self._set_check(operation.participant)
         elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
             for account in self.checked:
                 if operation.asset in self.accounts[account].balances:
                     self._review(account)
-        elif type(operation) is LimitSet and operation.name == RULES and self.rules >= Rules.RELEASE_1_5:
+        elif type(operation) is LimitSet and operation.name == RULES and self.rules.counts_unconverted_positions:
             for account in self.checked:  # the earlier rules may have left an overdraft for a conversion to find
                 self._review(account)
 
@@ -418,7 +428,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.trades_noted_since = transaction.time
 
     def _note_conversion(self, contract: Contract, source: str) -> None:
-        if self.rules < _RELEASE_1_1:
+        if not self.rules.tracks_conversions:
             return
         if contract.has_positions:  # after a settlement or a later bust, which both come from a symbol partition
             self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
@@ -443,14 +453,15 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if limit.name == "remembered_reversals":
             self.reversals.limit = limit.value
         elif limit.name == RULES:
-            if self.rules < Rules.RELEASE_1_1 <= limit.value:
+            had_holdings = self.rules.tracks_holdings
+            self.set_rules(limit.value)
+            if self.rules.tracks_holdings and not had_holdings:
                 self._open_holdings()
-            self.rules = limit.value
-            if self.rules >= Rules.RELEASE_1_1 and self.trades_noted_since is None:
+            if self.rules.tracks_last_trades and self.trades_noted_since is None:
                 self.trades_noted_since = now
 
     def _open_holdings(self) -> None:
-        """Mark the cost of every balance as unknown, in the accounts that have traded under release 1.0."""
+        """Mark the cost of every balance as unknown, in the accounts that have traded before `tracks_holdings`."""
         for name, account in self.accounts.items():
             deposits = account.net_deposits
             traded = {asset: int(total) - int(deposits.get(asset, 0)) for asset, (total, _) in account.balances.items()}
@@ -463,7 +474,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             del self.budgets[account]
 
     def _note_revocation(self, revocation: RevokeBudget, transaction_id: int) -> None:
-        if self.rules >= Rules.RELEASE_1_1 and self.is_blocked(revocation.account):
+        if self.rules.blocks_accounts and self.is_blocked(revocation.account):
             revoked = self.unconfirmed.setdefault(revocation.account, {}).setdefault(
                 revocation.partition, Revocations()
             )

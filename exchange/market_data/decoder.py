@@ -62,7 +62,7 @@ from exchange.records.trading.reference_data import (
     LimitSet,
     decode_reference_data,
 )
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, find_rules
 from exchange.records.trading.terms import NO_TERMS, read_terms
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
@@ -104,7 +104,6 @@ _RestingOrder = tuple[str, Side, int, int]
 _Order = TypeVar("_Order")
 
 _BUY, _SELL = Side.BUY, Side.SELL  # looking up an enum member is slow
-_RELEASE_1_1 = Rules.RELEASE_1_1
 
 
 class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
@@ -115,7 +114,7 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     last_day_end: UtcNs = 0
     """The end of the last trading day that has ended, or 0 if venue time was set back since."""
     tick_interval_ms: int = BASE_TICK_MS
-    rules: int = Rules.RELEASE_1_0
+    rules_number: int = FIRST_RULES
     halt_reasons: dict[int, str] = {}
     """By the position of each command to halt whose outcome the tape may not have shown yet."""
 
@@ -137,6 +136,7 @@ class MarketDataDecoder:
         self._new_trades: dict[str, list[PublicTrade]] = defaultdict(list)
         """The trades that the summaries of `_state` lack. Adding many at once is cheaper."""
         self._private: _PrivateState[_RestingOrder] = _PrivateState()
+        self._rules = FIRST_RULES
         self._share: Callable[[_RestingOrder], _RestingOrder] = create_sharer()
         self._trades = StandingTrades()
         self._marks = Marks()
@@ -195,7 +195,7 @@ class MarketDataDecoder:
             self._on_reference_data(payload, position, sequencing_time)
         elif stream == venue_time.STREAM and venue_time.measure_step_back_ns(payload, sequencing_time):
             self._set_back(sequencing_time)
-        elif is_command_stream(stream) and self._private.rules >= _RELEASE_1_1:  # earlier reasons were internal notes
+        elif is_command_stream(stream) and self._rules.publishes_halt_reasons:
             self._on_command(payload, position)
         return self._outputs
 
@@ -226,8 +226,9 @@ class MarketDataDecoder:
         saved = _decode_saved_state(parts[_PRIVATE_PART])
         resting = {position: self._share(_decode_resting_order(order)) for position, order in saved.resting.items()}
         self._private = _PrivateState(
-            saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules, saved.halt_reasons
+            saved.day, resting, saved.last_day_end, saved.tick_interval_ms, saved.rules_number, saved.halt_reasons
         )
+        self._rules = find_rules(saved.rules_number)
         self._trades.restore(parts)
         self._marks.restore(parts)
 
@@ -248,14 +249,15 @@ class MarketDataDecoder:
         elif isinstance(record, LimitSet) and record.name == TICK_INTERVAL_MS and record.value in TICK_INTERVALS_MS:
             self._private.tick_interval_ms = record.value
         elif isinstance(record, LimitSet) and record.name == RULES:
-            if self._private.rules < _RELEASE_1_1 <= record.value:
+            had_marks = self._rules.publishes_marks
+            self._private.rules_number, self._rules = record.value, find_rules(record.value)
+            if self._rules.publishes_marks and not had_marks:
                 self._start_marks()
-            self._private.rules = record.value
         elif isinstance(record, InstrumentSet) and not record.halted:  # the tape announces one that starts halted
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
                 self._emit(_define(listing, listing.min_value))
-                if self._private.rules >= _RELEASE_1_1:
+                if self._rules.publishes_contract_terms:
                     self._publish_first_terms(listing, now)
 
     def _on_command(self, payload: bytes, position: int) -> None:
@@ -388,7 +390,7 @@ class MarketDataDecoder:
             self._summarize_trades()
             self._marks.summarize()
         self._emit_book_change(instrument, trade, public, trade.ends_event)
-        if maker.participant != taker.participant and self._private.rules >= _RELEASE_1_1:
+        if maker.participant != taker.participant and self._rules.publishes_marks:
             self._marks.new_trades[symbol].append(public)
             if instrument.mark is None or instrument.mark.price is None:  # otherwise the next heartbeat is soon enough
                 self._publish_marks()

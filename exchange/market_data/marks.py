@@ -128,7 +128,7 @@ class Marks:
         self._recent: dict[str, _RecentTrades] = {}
 
     def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
-        """Begin with the public trades of an instrument that has traded under the rules of release 1.0."""
+        """Begin with the public trades of an instrument that has traded before the rule `publishes_marks`."""
         self._recent[symbol] = _RecentTrades(last_inherited=trades[-1].key)
         self.new_trades[symbol] += trades
 

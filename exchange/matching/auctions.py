@@ -119,8 +119,8 @@ def is_crossed(instrument: TradedInstrument) -> bool:
 
 def is_price_outside_wide_band(instrument: TradedInstrument) -> bool:
     """Return whether the auction price is outside the wide band, before it is moved towards the reference price."""
-    outcome = find_auction_price(*_collect_interest(instrument), instrument.reference_price)
-    return outcome is not None and not instrument.is_in_wide_band(outcome.price)
+    outcome = find_auction_price(*_collect_interest(instrument), instrument.reference.price)
+    return outcome is not None and not instrument.band.is_in_wide_limits(outcome.price)
 
 
 def _cancel_too_large(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
@@ -169,9 +169,9 @@ def indicate(instrument: TradedInstrument, tape: TapeWriter) -> None:
 
 def _find_outcome(instrument: TradedInstrument) -> AuctionPrice | None:
     buys, sells = _collect_interest(instrument)
-    reference = instrument.reference_price
+    reference = instrument.reference.price
     outcome = find_auction_price(buys, sells, reference)
-    if outcome is None or reference is None or instrument.is_in_wide_band(outcome.price):
+    if outcome is None or reference is None or instrument.band.is_in_wide_limits(outcome.price):
         return outcome
     return _find_outcome_at(_move_towards(reference, outcome, buys, sells), buys, sells)
 

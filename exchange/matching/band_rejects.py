@@ -44,7 +44,7 @@ class BandRejectCounter:
         """Count an order or a replace that the band has rejected or, with volatility auctions, kept from trading."""
         price, (own_side, _) = attributes.price or 0, instrument.sides[attributes.side]
         is_buy = attributes.side is Side.BUY
-        is_aggressive = price > instrument.highest_price if is_buy else price < instrument.lowest_price
+        is_aggressive = price > instrument.band.highest if is_buy else price < instrument.band.lowest
         if not is_aggressive and own_side.best() is not None:
             return  # it would only have rested behind better prices
         series = self._series.get(instrument.symbol)
@@ -79,4 +79,4 @@ class BandRejectCounter:
         )
 
     def _observe(self, instrument: TradedInstrument) -> tuple[int, int, int]:
-        return self._trades.get(instrument.symbol, 0), instrument.lowest_price, instrument.highest_price
+        return self._trades.get(instrument.symbol, 0), instrument.band.lowest, instrument.band.highest

@@ -23,6 +23,7 @@ from exchange.matching.order_types import (
     STOP_TYPES,
     find_minimum,
 )
+from exchange.matching.price_band import AWAITED, HELD
 from exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
@@ -233,7 +234,7 @@ class Executor:
     ) -> None:
         """Tell monitoring if `taker` reaches a best price outside the band. Not every order can start an auction."""
         best = opposite.best()
-        if best is None or instrument.lowest_price <= best <= instrument.highest_price:
+        if best is None or instrument.band.lowest <= best <= instrument.band.highest:
             return
         if opposite.is_within(best, limit):
             self._tape.activity.band_rejects.add(instrument, taker.participant, taker.attributes, self._tape.now)
@@ -247,7 +248,7 @@ class Executor:
         """
         market, now, attributes = self._market, self._tape.now, taker.attributes
         is_post_only = attributes.options is not None and attributes.options.post_only
-        while (maker := opposite.first()) is not None and instrument.is_through_band(maker):
+        while (maker := opposite.first()) is not None and instrument.band.is_crossed_by(maker):
             if not opposite.is_within(maker.price, limit):
                 break
             if not is_post_only:
@@ -320,7 +321,7 @@ class Executor:
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         lowest, highest = 1, MAX_INT
         if instrument.volatility_auction_s:  # the band as it is now, because under earlier rules each trade moves it
-            lowest, highest = instrument.lowest_price, instrument.highest_price
+            lowest, highest = instrument.band.lowest, instrument.band.highest
         while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
             if prevention is not None and prevention.covers(maker):
                 if not self._prevent_self_trade(taker, maker, prevention.mode):
@@ -403,7 +404,7 @@ class Executor:
 
     def _apply_fills(self, instrument: TradedInstrument, taker: Order, fills: Sequence[MakerFill]) -> None:
         """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
-        market = self._market
+        market, reference, band = self._market, instrument.reference, instrument.band
         price, fees = 0, NO_FEES
         for fill in fills:
             maker, price, lots, _, _ = fill
@@ -423,11 +424,13 @@ class Executor:
                 self._live.remember(taker, trade)
             if instrument.must_run_stops:
                 instrument.waiting.trigger(price)
-            if instrument.confirmed_at is None and instrument.is_confirmed_by(maker):
-                instrument.confirmed_at = self._tape.cause
-        instrument.last_trade_price = price
-        if instrument.price_band is not None:
-            instrument.move_band(price)
+            if reference.confirmation is AWAITED and band.is_confirmed_by(maker):
+                reference.confirm(self._tape.cause)
+        reference.last_trade_price = price
+        if band.width_bps is not None:
+            band.follow_trade(price)
+            if band.state is HELD:  # running the stops releases it, even if there are none
+                instrument.must_run_stops = True
 
     def _finish_fill(
         self, instrument: TradedInstrument, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes

@@ -27,10 +27,9 @@ from exchange.records.amounts import EXACT_UNITS, pack_amount, to_exact
 from exchange.records.trading.entities import Units
 from exchange.records.trading.fees import Fee, SymmetricRate, apply_rate, compute_fee
 from exchange.records.trading.order_entry import Side
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import TradeAmended, TradeHalf
 
-_BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 def charge_fees(
@@ -45,9 +44,9 @@ def charge_fees(
     takers_maker_rate, taker_rate = market.fees.find(taker.participant, instrument)
     if is_auction:
         maker_rate, taker_rate = max(0, maker_rate), max(0, takers_maker_rate)
-    if market.rules < _RELEASE_1_1:
-        maker_fee = _carry_as_release_1_0(market, maker, maker_rate, price, lots, is_live=True)
-        return maker_fee, _carry_as_release_1_0(market, taker, taker_rate, price, lots, is_live=is_auction)
+    if not market.rules.carries_all_fee_fractions:
+        maker_fee = _carry_only_zero_fee(market, maker, maker_rate, price, lots, is_live=True)
+        return maker_fee, _carry_only_zero_fee(market, taker, taker_rate, price, lots, is_live=is_auction)
     maker_fee = taker_fee = None
     makers_sum = takers_sum = 0
     if maker_rate:
@@ -64,7 +63,7 @@ def charge_fees(
 
 def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[TradeHalf, TradeHalf]) -> None:
     """Make the carried sums follow a bust or correction. `old_halves` have the fees that the ledger now refunds."""
-    if market.rules < _RELEASE_1_1:
+    if not market.rules.carries_all_fee_fractions:
         return
     for old, new in zip(old_halves, (amended.maker, amended.taker), strict=True):
         if old.fee is None or new.fee is None:
@@ -179,7 +178,7 @@ def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: i
     return spare if spare >= 0 else collateral.find_spare(order, price, lots, fee, NO_CLAIM)
 
 
-def _carry_as_release_1_0(market: Market, order: Order, rate: int, price: int, lots: int, is_live: bool) -> Fee | None:
+def _carry_only_zero_fee(market: Market, order: Order, rate: int, price: int, lots: int, is_live: bool) -> Fee | None:
     """Carry only a fee that has been rounded to 0, and charge at most one unit of the sum. Old logs need this rule."""
     if not rate:
         return None

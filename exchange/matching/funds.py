@@ -114,4 +114,4 @@ def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) ->
         return attributes.options.stop_price
     if instrument.auction is not None and instrument.auction.indicated is not None:
         return instrument.auction.indicated.price
-    return instrument.reference_price or instrument.book.asks.best() or 0
+    return instrument.reference.price or instrument.book.asks.best() or 0

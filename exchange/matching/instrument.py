@@ -1,18 +1,4 @@
-"""The matcher's state for one instrument, with its price band and price protection (docs/reference/rules.md).
-
-The band, price protection and auctions all measure from one **reference price**. That is the last trade price, unless
-the operator has set `reference_price` since. The operator's price lasts until a trade confirms it, so that a trade with
-a forgotten order at the old price does not undo it.
-
-The band has two widths. The **ordinary band** applies while trades keep the reference price current. The **wide band**
-applies when the market may have moved without a trade: in an auction, and until the first trade after a listing, a halt
-or a new `reference_price`. It lets an ordinary gap pass, but still stops a mistyped price.
-
-With volatility auctions, the band limits trades. It is then **held** while an order and the stops that it triggers
-execute. If each of their trades moved it, a cascade of small steps could go any distance without an auction.
-
-Under the rules before release 1.5, the wide band allows any price, and the band is never held.
-"""
+"""The matcher's state for one instrument, and the price protection of its market orders (docs/reference/rules.md)."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -22,9 +8,10 @@ import msgspec
 
 from exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
 from exchange.matching.order_types import AT_THE_CLOSE, STOP
+from exchange.matching.price_band import AWAITED, PriceBand, ReferencePrice
 from exchange.records.amounts import to_exact
 from exchange.records.codec import MAX_INT
-from exchange.records.trading.bands import BASIS_POINTS, AuctionEnd, Band, find_limits
+from exchange.records.trading.bands import BASIS_POINTS
 from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from exchange.records.trading.phases import TradingPhase
@@ -35,15 +22,7 @@ from exchange.runtime.times import UtcNs
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
 
-WIDE_BAND_FACTOR = 4
-"""The width of the wide band, as a multiple of the ordinary one."""
-
-ANY_PRICE = 1, MAX_INT
-"""The lowest and the highest price, in ticks, where there is no band."""
-
 NO_RATES = 0, 0
-
-PublishedBand = tuple[Band | None, AuctionEnd | None]
 
 
 class AuctionPrice(NamedTuple):
@@ -74,43 +53,38 @@ class Auction(msgspec.Struct, gc=False):
     next_phase: TradingPhase | None = None
     """The phase that follows if the auction has been extended, and otherwise None."""
 
+    @property
+    def is_extended(self) -> bool:
+        """Whether the uncross has been postponed, because its price was outside the wide band."""
+        return self.next_phase is not None
+
 
 class TradedInstrument:
     """One instrument of the partition with its book."""
 
     __slots__ = (
         "auction",
-        "band_center",
-        "band_start",
+        "band",
         "barred",
         "base_asset",
         "book",
-        "changed_bands",
-        "confirmed_at",
         "fee_rates",
         "has_auction_orders",
         "has_ended",
         "has_symmetric_fees",
-        "highest_price",
-        "is_band_held",
-        "last_trade_price",
         "lot_quantity",
-        "lowest_price",
         "max_order_qty",
         "max_position",
         "max_price",
         "min_notional",
         "must_run_stops",
         "open_interest",
-        "operator_price",
         "phase",
-        "price_band",
-        "prices_start",
         "protection",
         "protection_bps",
-        "published_band",
         "quote_asset",
         "quote_scale",
+        "reference",
         "rules",
         "sides",
         "symbol",
@@ -122,7 +96,7 @@ class TradedInstrument:
     )
 
     def __init__(
-        self, symbol: str, units: Units, max_order_qty: int, price_band: int | None, rules: int = LATEST_RULES
+        self, symbol: str, units: Units, max_order_qty: int, price_band: int | None, rules: Rules = LATEST_RULES
     ) -> None:
         self.symbol = symbol
         self.rules = rules
@@ -148,24 +122,12 @@ class TradedInstrument:
         """As last published, in decimal text. None if it is not known, or if this is no contract."""
         self.has_ended = False
         """Whether the terms forbid trading. The instrument then has no orders, and is closed or halted."""
-        self.price_band = price_band
-        """In basis points of the reference price; None for no band."""
-        self.band_center: int | None = None
-        """The last trade price if the ordinary band follows it. None if there is no band, or only the wide one."""
-        self.last_trade_price: int | None = None
-        """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
-        self.prices_start = 0
-        """The position from which trades count for `last_trade_price`."""
-        self.band_start = 0
-        """The position from which trades count for `band_center`."""
+        self.reference = ReferencePrice()
+        self.band = PriceBand(symbol, self.reference, price_band, rules)
         self.protection: int | None = None
         """The distance of price protection, in ticks."""
         self.protection_bps: int | None = None
         """Or that distance in basis points: of `max_price` if there is one, and else of the order's starting price."""
-        self.operator_price: int | None = None
-        """The instrument's key `reference_price`, in ticks."""
-        self.confirmed_at: int | None = 0
-        """The position of the trade that confirmed `operator_price`, or None until then. 0 if none has to."""
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
         """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
@@ -174,13 +136,6 @@ class TradedInstrument:
         self.waiting = WaitingOrders()
         self.must_run_stops = False
         """False only if no stop has yet to execute, and the band is not held for any. Derived, for speed."""
-        self.lowest_price, self.highest_price = ANY_PRICE
-        """The band that applies now, in ticks."""
-        self.is_band_held = False
-        self.published_band: PublishedBand | None = None, None
-        """The last published band and auction end, or None to publish them again. Derived; see `public_bands.py`."""
-        self.changed_bands: dict[str, None] = {}
-        """That of the market, once the instrument is in one."""
         self.phase = TradingPhase.CONTINUOUS
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
@@ -196,39 +151,33 @@ class TradedInstrument:
         """Every place in which a live order can be: the two sides of the book, and the queues outside it."""
         return self.book.bids, self.book.asks, *self.waiting.queues
 
-    @property
-    def reference_price(self) -> int | None:
-        """The reference price in ticks, or None if there is neither a trade nor an operator's price."""
-        if self.confirmed_at is None:
-            return self.operator_price
-        return self.last_trade_price or self.operator_price
-
-    @property
-    def is_band_wide(self) -> bool:
-        """Whether the wide band applies in place of the ordinary one."""
-        return self.band_center is None or (self.auction is not None and self.rules >= Rules.RELEASE_1_5)
-
     def orders(self) -> Iterator[Order]:
         """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
         return chain(self.book.orders(), self.waiting.orders())
 
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
-        if listing.reference_ticks != self.operator_price and self.rules >= Rules.RELEASE_1_5:
-            self.confirmed_at = 0 if listing.reference_ticks is None else None
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.lot_quantity, self.tick_value = find_lot_quantity(self.units), find_tick_value(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
-        self.protection, self.operator_price = listing.protection_ticks, listing.reference_ticks
-        self.protection_bps, self.has_symmetric_fees = listing.protection_bps, listing.fee_basis == "symmetric"
+        self.protection, self.protection_bps = listing.protection_ticks, listing.protection_bps
+        self.has_symmetric_fees = listing.fee_basis == "symmetric"
+        self.set_volatility_auctions(listing.volatility_auction_s)
+        self.reference.set_operator_price(listing.reference_ticks, self.rules)
+        self.band.set_width(listing.price_band_bps, position)
         self.book.bids.is_changed = True  # the reference price affects the indicative price
-        self.price_band, self.volatility_auction_s = listing.price_band_bps, listing.volatility_auction_s
-        if self.price_band is None or self.band_center is None or self.confirmed_at is None:
-            self.widen_band(position)
-        else:
-            self.update_band()
+
+    def set_volatility_auctions(self, length_s: int | None) -> None:
+        """Set the length of a volatility auction. With None, there are none, and the band rejects orders instead."""
+        self.volatility_auction_s, self.band.limits_trades = length_s, bool(length_s)
+
+    def set_rules(self, rules: Rules) -> None:
+        """Follow the market's new rules."""
+        self.rules = self.band.rules = rules
+        self.band.update()
+        self.book.bids.is_changed = True  # the band affects the indicative price
 
     def enter_phase(self, phase: TradingPhase, end: UtcNs | None = None) -> None:
         """Change the trading phase, but no order. `end` is the time limit of an auction."""
@@ -236,103 +185,26 @@ class TradedInstrument:
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
         self.book.bids.is_changed = True  # a new auction has published no indicative price
-        self.update_band()
-
-    def move_band(self, price: int) -> None:
-        """Let the band follow a trade in continuous trading: now or, if it is held, once the stops have executed."""
-        if self.confirmed_at is None:
-            return
-        if self.band_center is None:
-            self.changed_bands[self.symbol] = None  # it is no longer wide
-        self.band_center = price
-        if self.volatility_auction_s and self.rules >= Rules.RELEASE_1_5:
-            self.is_band_held = self.must_run_stops = True
-            self.changed_bands[self.symbol] = None
-        elif self.price_band is not None:
-            self.lowest_price, self.highest_price = find_limits(price, self.price_band)
-
-    def republish_band(self) -> None:
-        """Have the band published even if it is unchanged, because readers would derive it from the wrong trade."""
-        if self.price_band is not None:
-            self.published_band = None
-            self.changed_bands[self.symbol] = None
-
-    def is_confirmed_by(self, maker: Order) -> bool:
-        """Return whether a trade with a resting order confirms the operator's price."""
-        assert self.operator_price is not None
-        if self.price_band is None or maker.position > self.band_start:
-            return self.is_in_wide_band(maker.price)
-        lowest, highest = find_limits(self.operator_price, self.price_band)  # it may have been priced before the news
-        return lowest <= maker.price <= highest
+        self.band.is_in_auction = phase.is_auction
+        self.band.update()
 
     def follow_uncross(self, price: int, position: int) -> None:
-        """Make an auction price the reference price."""
-        self.last_trade_price = price
-        if self.confirmed_at is None:
-            self.confirmed_at = position
-        self.band_center = None if self.price_band is None else price
-        self.update_band()
-
-    def update_band(self) -> None:
-        """Compute the band from the reference price and the phase. It is no longer held."""
-        self.is_band_held = False
-        self.changed_bands[self.symbol] = None
-        if self.band_center is None or self.price_band is None or self.is_band_wide:
-            self.lowest_price, self.highest_price = self.find_wide_band()
-        else:
-            self.lowest_price, self.highest_price = find_limits(self.band_center, self.price_band)
-
-    def find_wide_band(self) -> tuple[int, int]:
-        """Return the lowest and the highest price of the wide band, in ticks, whether or not it applies now."""
-        reference = self.reference_price
-        if reference is None or self.price_band is None or self.rules < Rules.RELEASE_1_5:
-            return ANY_PRICE
-        lowest, highest = find_limits(reference, self.price_band, WIDE_BAND_FACTOR)
-        # Without this floor, a band of 25 % or more would let an offer at one tick pass.
-        ordinary_lowest, _ = find_limits(reference, self.price_band)
-        return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
-
-    def is_in_wide_band(self, price: int) -> bool:
-        """Return whether a price in ticks is within the wide band."""
-        lowest, highest = self.find_wide_band()
-        return lowest <= price <= highest
-
-    def rejects_price(self, price: int, side: Side) -> bool:
-        """Return whether the band rejects a limit price in ticks."""
-        if self.volatility_auction_s:
-            return False
-        if self.is_band_wide:  # only a price that can cost its owner money
-            return price > self.highest_price if side is Side.BUY else price < self.lowest_price
-        return self.auction is None and not self.lowest_price <= price <= self.highest_price
-
-    def is_through_band(self, order: Order) -> bool:
-        """Return whether an order is a bid above the band or an offer below it."""
-        price = order.attributes.price
-        if price is None:
-            return False
-        return price > self.highest_price if order.attributes.side is Side.BUY else price < self.lowest_price
+        """Make an auction price the reference price. It confirms the operator's price, however far from that it is."""
+        self.reference.last_trade_price = price
+        if self.reference.confirmation is AWAITED:
+            self.reference.confirm(position)
+        self.band.follow_uncross(price)
 
     def restate_last_trade(self, cause: int, price: int | None) -> None:
         """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
-        self.last_trade_price = price if cause >= self.prices_start else None
-        if self.confirmed_at is not None and cause < self.confirmed_at:  # no trade that has confirmed it stands
-            self.confirmed_at = None
-        has_ordinary_band = self.price_band is not None and self.confirmed_at is not None and cause >= self.band_start
-        self.band_center = price if has_ordinary_band else None
-        self.update_band()
-        self.republish_band()
+        self.reference.restate_last_trade(cause, price)
+        self.band.restate_last_trade(cause, price)
         self.book.bids.is_changed = True  # the last trade price affects the indicative price
 
     def clear_prices(self, position: int) -> None:
         """Forget the reference price and the trades before a position. The caller must then apply a listing."""
-        self.last_trade_price, self.prices_start = None, position
-        self.operator_price, self.confirmed_at = None, 0
-        self.widen_band(position)
-
-    def widen_band(self, position: int) -> None:
-        """Apply the wide band until there is a trade at or after a position."""
-        self.band_center, self.band_start = None, position
-        self.update_band()
+        self.reference.clear(position)
+        self.band.widen(position)
 
 
 def find_lot_quantity(units: Units) -> int:
@@ -374,7 +246,7 @@ def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument)
 
 def _find_reference(instrument: TradedInstrument) -> int:
     """Return the reference price in ticks, or else the middle of a contract's prices, or else 0."""
-    return instrument.reference_price or (instrument.max_price or 0) // 2
+    return instrument.reference.price or (instrument.max_price or 0) // 2
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:

@@ -70,8 +70,8 @@ def _find_wrong_levels(market: Market) -> Iterator[str]:
 
 def _find_unpublished_bands(market: Market) -> Iterator[str]:
     for symbol, instrument in market.instruments.items():
-        if (current := describe_band(market, instrument)) != instrument.published_band:
-            yield f"{symbol} has {current}, but has published {instrument.published_band}"
+        if (current := describe_band(market, instrument)) != instrument.band.published:
+            yield f"{symbol} has {current}, but has published {instrument.band.published}"
 
 
 def _find_stray_orders(market: Market) -> Iterator[str]:

@@ -38,7 +38,7 @@ from exchange.records.trading.reference_data import (
     ResultAnnounced,
 )
 from exchange.records.trading.reject_reasons import Reject
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, find_rules
 from exchange.records.trading.trade_tape import CancelReason
 from exchange.reference.trading_calendar import ScheduledPhase
 from exchange.runtime.times import MILLISECOND_NS, UtcNs
@@ -141,7 +141,9 @@ class Market:
     """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
 
     def __init__(self) -> None:
-        self.rules: int = Rules.RELEASE_1_0
+        self.rules = FIRST_RULES
+        self.rules_number: int = FIRST_RULES
+        """As the log has it, for snapshots. `rules` follows from it."""
         self.instruments: dict[str, TradedInstrument] = {}
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
@@ -199,7 +201,13 @@ class Market:
     def add_instrument(self, instrument: TradedInstrument) -> None:
         """Add an instrument. A relisted one keeps its place in the order of creation."""
         self.instruments[instrument.symbol] = instrument
-        instrument.changed_bands = self.changed_bands
+        instrument.band.changed_symbols = self.changed_bands
+
+    def set_rules(self, number: int) -> None:
+        """Follow the rules that a LimitSet with this value selects."""
+        self.rules_number, self.rules = number, find_rules(number)
+        for instrument in self.instruments.values():
+            instrument.set_rules(self.rules)
 
     def note_auction_ends(self) -> None:
         """Have the end of every auction published if it has changed."""
@@ -215,11 +223,7 @@ class Market:
             case CalendarSet():
                 self.day.set(record, now)
             case LimitSet() if record.name == RULES:
-                self.rules = record.value
-                for instrument in self.instruments.values():
-                    instrument.rules = record.value
-                    instrument.update_band()
-                    instrument.book.bids.is_changed = True  # the band affects the indicative price
+                self.set_rules(record.value)
             case LimitSet(name=reference_data.REMEMBERED_ORDERS):
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.REMEMBERED_ORDER_DAYS):
@@ -297,7 +301,7 @@ class Market:
         stop = self.credit[order.participant].parked_stops.get(order.position)
         since = order.position if stop is None else stop.position
         is_refused = self.funds.find_budget(order.participant, order.attributes).refused_through >= since
-        if is_refused or self.rules < Rules.RELEASE_1_1:
+        if is_refused or not self.rules.names_partition_shortfall:
             return CancelReason.INSUFFICIENT_CREDIT
         return CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION
 

@@ -91,7 +91,6 @@ from exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 VERSION = 18
@@ -160,7 +159,7 @@ class Matcher:
             yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
 
     def export_positions(self, symbol: str) -> PositionsMoved | None:
-        """Return the positions that must follow an instrument, as one record of any size. None under the 1.0 rules."""
+        """Return the positions that must follow an instrument, as one record of any size. None if none are counted."""
         market = self._market
         if market.positions.since is None:
             return None
@@ -237,7 +236,7 @@ class Matcher:
         """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
         _write_quarantine_reject(self._market, self._tape, stream, payload)
-        if stream == CREDIT and self._market.rules >= Rules.RELEASE_1_1:
+        if stream == CREDIT and self._market.rules.suspends_budgets:
             for participant in self._credit.list_affected(payload):
                 self._suspend(participant)
             publish_bands(self._market, self._tape)
@@ -334,7 +333,7 @@ class Matcher:
         elif isinstance(record, SafeModeSet):
             self._phases.set_safe_mode(record.active)
         self._market.apply_reference_data(record, now)
-        if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
+        if self._market.positions.since is None and self._market.rules.counts_positions:
             self._market.positions.start(self._tape.cause, self._market.instruments)
         if isinstance(record, ParticipantSet):
             self._on_participant(record.participant)
@@ -353,7 +352,7 @@ class Matcher:
 
     def _on_command(self, stream: str, payload: bytes) -> None:
         command = decode_operator_command(payload)
-        if command is None or (isinstance(command, CloseOut) and self._market.rules < Rules.RELEASE_1_2):
+        if command is None or (isinstance(command, CloseOut) and not self._market.rules.has_close_outs):
             self._tape.write_input_rejected(stream)
         elif isinstance(command, CloseOut):
             self._apply_due_deadlines()

@@ -33,12 +33,11 @@ from exchange.records.amounts import EXACT_UNITS, to_exact
 from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 MAX_LEVELS = 100
 """The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""
-_BUY, _RELEASE_1_2, _RELEASE_1_5 = Side.BUY, Rules.RELEASE_1_2, Rules.RELEASE_1_5  # looking up an enum member is slow
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 def check_max_notional(
@@ -52,7 +51,7 @@ def check_max_notional(
         likely = worst = attributes.price  # whatever the book and the rules
     else:
         likely = worst = _find_likely_value(market, attributes, instrument)
-        if market.rules >= _RELEASE_1_2:
+        if market.rules.max_notional_bounds_worst_cost:
             worst = _find_worst_cost(market, participant, attributes, replaced, likely)
             if attributes.order_type == MARKET and _passes_own_orders(market, participant, attributes):
                 _charge_open_orders(market, participant, now)
@@ -112,7 +111,7 @@ def list_too_large(market: Market, market_buys: Iterable[Order], price: int) -> 
 def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
     """Return the `max_notional` against which an accepted order is checked again, if any."""
     limits = market.limits.get(participant)
-    return None if limits is None or market.rules < _RELEASE_1_2 else limits.max_notional
+    return None if limits is None or not market.rules.max_notional_bounds_worst_cost else limits.max_notional
 
 
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
@@ -137,23 +136,23 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
         likely = best
     if instrument.max_price is not None:
         return likely
-    if market.rules < _RELEASE_1_5:
-        is_estimated = market.rules >= Rules.RELEASE_1_4
+    if not market.rules.every_sale_valued_at_reference:
+        is_estimated = market.rules.waiting_sale_valued_at_later_bid
         return max(likely, _estimate_later_bid(attributes, instrument, likely)) if is_estimated else likely
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         likely = max(likely, attributes.options.stop_price)
-    reference = instrument.reference_price
+    reference = instrument.reference.price
     return reference if reference and reference > likely else likely
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
-    """Return the least price in ticks at which release 1.4 values a sale: 0, unless it waits."""
+    """Return the least value in ticks of a sale under `waiting_sale_valued_at_later_bid`: 0, unless it waits."""
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         return attributes.options.stop_price
-    needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.lowest_price
+    needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.band.lowest
     if _is_for_continuous_trading(attributes, instrument) and not needs_volatility_auction:
         return 0
-    return instrument.reference_price or 0
+    return instrument.reference.price or 0
 
 
 def _is_for_continuous_trading(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
@@ -194,10 +193,10 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
     for number, level in enumerate(opposite.levels()):
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
-        if instrument.volatility_auction_s and not instrument.lowest_price <= level.price <= instrument.highest_price:
+        if instrument.volatility_auction_s and not instrument.band.lowest <= level.price <= instrument.band.highest:
             # It may start an auction, in which only its bound limits the price. A buy without one is checked again at
             # the uncross, so only its trades within the band count now. That check skips collateralized contracts.
-            return bound or (instrument.highest_price if instrument.max_price is None else None)
+            return bound or (instrument.band.highest if instrument.max_price is None else None)
         if number == MAX_LEVELS:
             return bound or (opposite.worst() if instrument.max_price is None else None)
         lots, price = lots - level.lots, level.price

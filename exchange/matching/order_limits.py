@@ -32,7 +32,6 @@ from exchange.matching.positions import check_max_position
 from exchange.matching.tape_writer import TapeWriter
 from exchange.records.trading.order_entry import NewOrder, OrderAttributes, ReplaceOrder, Side
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 
 
 class OrderLimits:
@@ -72,7 +71,7 @@ class OrderLimits:
         reason = None
         if not is_plain:
             reason = validate_against_market(attributes if replaced is None else _as_priced(attributes), instrument)
-        elif not instrument.lowest_price <= (attributes.price or 0) <= instrument.highest_price:
+        elif not instrument.band.lowest <= (attributes.price or 0) <= instrument.band.highest:
             reason = validate_band(attributes, instrument)
         if reason is not None and not keeps_priority:
             if reason is RejectReason.PRICE_OUTSIDE_BAND:
@@ -131,7 +130,7 @@ class OrderLimits:
 
         A market order may have been exempt when it arrived, but stays open if an auction has begun since.
         """
-        return attributes.order_type == MARKET and self._market.rules >= Rules.RELEASE_1_4
+        return attributes.order_type == MARKET and self._market.rules.counts_market_order_after_wait
 
     def _check_position(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> Reject | None:
         """Check `max_position`, if the request adds to the participant's open lots."""

@@ -34,7 +34,6 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
@@ -111,7 +110,7 @@ def validate_band(attributes: OrderAttributes, instrument: TradedInstrument) -> 
     """Check the price band. Return the reject reason, or None. It does not apply to a market order or a stop."""
     if attributes.order_type != LIMIT or attributes.price is None:
         return None
-    return RejectReason.PRICE_OUTSIDE_BAND if instrument.rejects_price(attributes.price, attributes.side) else None
+    return RejectReason.PRICE_OUTSIDE_BAND if instrument.band.rejects(attributes.price, attributes.side) else None
 
 
 def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
@@ -125,7 +124,7 @@ def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -
     if phase is _CONTINUOUS or options is None:
         return None
     # An auction has no aggressor, so a post-only order may cross the book. None is left crossing after the uncross.
-    if options.min_qty or (options.post_only and instrument.rules < Rules.RELEASE_2_0):
+    if options.min_qty or (options.post_only and not instrument.rules.auction_accepts_post_only):
         return RejectReason.WRONG_PHASE
     return None
 
@@ -198,7 +197,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
     options, price = attributes.options or NO_OPTIONS, attributes.price
     sign = 1 if attributes.side is _BUY else -1
     if attributes.order_type in STOP_TYPES:
-        last = instrument.last_trade_price
+        last = instrument.reference.last_trade_price
         return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
     if attributes.order_type == MARKET_TO_LIMIT:
         return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
@@ -207,7 +206,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
         if instrument.volatility_auction_s:  # it cancels the orders through the band instead of trading with them
-            best = opposite.best_from(instrument.lowest_price if sign == 1 else instrument.highest_price)
+            best = opposite.best_from(instrument.band.lowest if sign == 1 else instrument.band.highest)
         return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
     return reason
 
@@ -252,7 +251,7 @@ def find_likely_price(attributes: OrderAttributes, instrument: TradedInstrument,
     """Return the price in ticks at which an order is valued, or 0 if there is none."""
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
-    return attributes.price or best_opposite or instrument.reference_price or 0
+    return attributes.price or best_opposite or instrument.reference.price or 0
 
 
 def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:
@@ -273,7 +272,7 @@ def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: i
     if reason is RejectReason.QUANTITY_TOO_LARGE:
         return Reject(reason, _describe_range(quantity, 1, instrument.max_order_qty, lot_mantissa, lot_decimals))
     if reason is RejectReason.PRICE_OUTSIDE_BAND:
-        detail = _describe_range(price, instrument.lowest_price, instrument.highest_price, tick_mantissa, tick_decimals)
+        detail = _describe_range(price, instrument.band.lowest, instrument.band.highest, tick_mantissa, tick_decimals)
         return Reject(reason, detail)
     if reason is RejectReason.CONTRACT_CLOSED:
         return Reject(reason, explain_end(instrument))

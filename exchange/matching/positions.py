@@ -34,7 +34,7 @@ class Positions:
 
     def __init__(self) -> None:
         self.since: int | None = None
-        """The log position from which trades count. None under the rules of release 1.0, which count none."""
+        """The log position from which trades count. None before the rule `counts_positions`."""
         self.net: defaultdict[str, defaultdict[str, int]] = defaultdict(lambda: defaultdict(int))
         """By symbol and participant. A short position is negative."""
         self._carried: dict[str, dict[str, dict[str, int]]] = {}

@@ -4,25 +4,25 @@ Whatever may change them adds its symbol to `Market.changed_bands`. They are pub
 readers always know those that apply to the next one. A snapshot therefore need not store what has been published.
 """
 
-from exchange.matching.instrument import PublishedBand, TradedInstrument
+from exchange.matching.instrument import TradedInstrument
 from exchange.matching.market import Market
 from exchange.matching.order_types import ACCEPTED
+from exchange.matching.price_band import ORDINARY, WIDE, PublishedBand
 from exchange.matching.tape_writer import TapeWriter
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.bands import AuctionEnd, Band, BandRejects
-from exchange.records.trading.rules import Rules
 
 
 def publish_bands(market: Market, tape: TapeWriter) -> None:
     """Write a BandSet for each instrument whose band or auction end its readers could not derive."""
     for symbol in sorted(market.changed_bands):  # the order in which they were added can depend on a restore
         instrument = market.instruments[symbol]
-        current = describe_band(market, instrument)
-        if current != instrument.published_band:
-            instrument.published_band = current
-            if market.rules >= Rules.RELEASE_2_0:
-                band, auction_end = current
-                tape.write_band(symbol, band and band.follow(instrument.band_center or 0), auction_end)
+        band, current = instrument.band, describe_band(market, instrument)
+        if band.must_republish or current != band.published:
+            band.published, band.must_republish = current, False
+            if market.rules.publishes_band:
+                public, auction_end = current
+                tape.write_band(symbol, public and public.follow(band.center or 0), auction_end)
     market.changed_bands.clear()
 
 
@@ -31,19 +31,19 @@ def describe_band(market: Market, instrument: TradedInstrument) -> PublishedBand
 
     A band that follows trades has the limits 0 here, so that a trade alone does not count as a change.
     """
-    if market.rules < Rules.RELEASE_2_0 or instrument.phase not in ACCEPTED:
+    if not market.rules.publishes_band or instrument.phase not in ACCEPTED:
         return None, None
     auction_end = None if instrument.auction is None else _find_auction_end(market, instrument)
-    if instrument.price_band is None or (instrument.is_band_wide and instrument.reference_price is None):
+    band, units, max_price = instrument.band, instrument.units, instrument.max_price
+    if band.width_bps is None or (band.state is WIDE and instrument.reference.price is None):
         return None, auction_end
-    is_wide, units, max_price = instrument.is_band_wide, instrument.units, instrument.max_price
-    rejects = BandRejects.THROUGH if is_wide else BandRejects.OUTSIDE
-    if instrument.volatility_auction_s:
+    rejects = BandRejects.THROUGH if band.state is WIDE else BandRejects.OUTSIDE
+    if band.limits_trades:
         rejects = BandRejects.NOTHING
-    if not is_wide and not instrument.is_band_held:
-        return Band(units, 0, 0, rejects, instrument.price_band, max_price), auction_end
-    highest = min(instrument.highest_price, max_price or MAX_INT)
-    return Band(units, instrument.lowest_price, highest, rejects, None, max_price), auction_end
+    if band.state is ORDINARY:
+        return Band(units, 0, 0, rejects, band.width_bps, max_price), auction_end
+    highest = min(band.highest, max_price or MAX_INT)
+    return Band(units, band.lowest, highest, rejects, None, max_price), auction_end
 
 
 def _find_auction_end(market: Market, instrument: TradedInstrument) -> AuctionEnd | None:
@@ -53,4 +53,4 @@ def _find_auction_end(market: Market, instrument: TradedInstrument) -> AuctionEn
     # A member that waited for the time limit would be too late if one of these ended the auction first.
     transition = MAX_INT if market.schedule is None else market.schedule.period.end
     time = min(auction.end, transition, instrument.terms.closes_at or MAX_INT)
-    return AuctionEnd(time, is_extended=auction.next_phase is not None)
+    return AuctionEnd(time, is_extended=auction.is_extended)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from typing import Final
 
 import msgspec
 
@@ -15,6 +16,7 @@ from exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedI
 from exchange.matching.market import AppliedSchedule, Market
 from exchange.matching.order_book import Order
 from exchange.matching.positions import PositionsSnapshot
+from exchange.matching.price_band import HELD, Confirmation, ReferencePrice
 from exchange.matching.public_bands import describe_band
 from exchange.matching.quotas import Quotas
 from exchange.matching.shared_values import create_sharer
@@ -26,7 +28,7 @@ from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
-from exchange.records.trading.rules import Rules
+from exchange.records.trading.rules import FIRST_RULES
 from exchange.records.trading.terms import NO_TERMS, Terms
 from exchange.records.trading.trade_tape import Notional, pack_notional
 from exchange.runtime.times import UtcNs
@@ -35,6 +37,9 @@ _STATE = "state"
 _CONNECTIONS = "connections"
 """It counts the clock ticks. As a part of its own, it leaves the state of an idle matcher unchanged."""
 _ShareName = Callable[[str], str]
+_NOT_NEEDED: Final = 0
+_AWAITED: Final = None
+"""How a snapshot stores the states of a Confirmation that have no position."""
 
 
 class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
@@ -55,15 +60,17 @@ _decode_order = msgspec.msgpack.Decoder(OrderSnapshot).decode
 
 
 class BandSnapshot(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """What the rules of release 1.5 add to an instrument's band; see TradedInstrument and Auction."""
+    """The state of a band and an auction that the first snapshots lacked; see ReferencePrice, PriceBand and Auction."""
 
-    confirmed_at: int | None = 0
+    confirmation: int | None = _NOT_NEEDED
+    """The position of the trade that confirmed the operator's price, or else `_NOT_NEEDED` or `_AWAITED`."""
     held: tuple[int, int] | None = None
+    """The limits of a held band."""
     next_phase: TradingPhase | None = None
 
 
 class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
-    """An instrument with its orders; see TradedInstrument and Auction for the fields."""
+    """An instrument with its orders; see TradedInstrument, ReferencePrice, PriceBand and Auction."""
 
     symbol: str
     units: Units
@@ -129,7 +136,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
     """Those of the older and of the younger generation, for each participant that has any."""
     schedule: AppliedSchedule | None
-    rules: int = Rules.RELEASE_1_0
+    rules: int = FIRST_RULES
     """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
     connections: ConnectionTracker | None = None
     """Only in a snapshot of release 1.0."""
@@ -170,7 +177,8 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
-    market.schedule, market.rules, market.announced = state.schedule, state.rules, state.announced
+    market.schedule, market.announced = state.schedule, state.announced
+    market.set_rules(state.rules)
     market.latest_released = state.latest_released
     market.id_aging.state = state.id_aging
     market.is_in_safe_mode, market.missed_transitions = state.is_in_safe_mode, dict.fromkeys(state.missed_transitions)
@@ -213,7 +221,7 @@ def _encode_state(market: Market) -> bytes:
         adopted_ids={name: ids.younger.adopted for name, ids in market.participants.items() if ids.younger.adopted},
         kill_switches=list(market.kill_switches.values()),
         schedule=market.schedule,
-        rules=market.rules,
+        rules=market.rules_number,
         positions=market.positions.state(),
         announced=market.announced,
         latest_released=market.latest_released,
@@ -262,8 +270,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
     ]
     auction = instrument.auction or Auction()
     indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
-    held_band = (instrument.lowest_price, instrument.highest_price) if instrument.is_band_held else None
-    band = BandSnapshot(instrument.confirmed_at, held_band, auction.next_phase)
+    held_band = (instrument.band.lowest, instrument.band.highest) if instrument.band.state is HELD else None
+    band = BandSnapshot(_snapshot_confirmation(instrument.reference), held_band, auction.next_phase)
     return InstrumentSnapshot(
         symbol=instrument.symbol,
         units=instrument.units,
@@ -273,15 +281,15 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         quote_scale=instrument.quote_scale,
         fee_rates=instrument.fee_rates,
         min_notional=instrument.min_notional,
-        price_band=instrument.price_band,
+        price_band=instrument.band.width_bps,
         protection=instrument.protection,
-        reference_price=instrument.operator_price,
+        reference_price=instrument.reference.operator_price,
         volatility_auction_s=instrument.volatility_auction_s,
         phase=instrument.phase,
-        last_trade_price=instrument.last_trade_price,
-        prices_start=instrument.prices_start,
-        band_center=instrument.band_center,
-        band_start=instrument.band_start,
+        last_trade_price=instrument.reference.last_trade_price,
+        prices_start=instrument.reference.start,
+        band_center=instrument.band.center,
+        band_start=instrument.band.start,
         barred=instrument.barred,
         orders=orders,
         peaks=peaks,
@@ -300,6 +308,27 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
     )
 
 
+def _snapshot_confirmation(reference: ReferencePrice) -> int | None:
+    if reference.confirmation is Confirmation.RECEIVED:
+        return reference.confirmed_at
+    return _AWAITED if reference.confirmation is Confirmation.AWAITED else _NOT_NEEDED
+
+
+def _restore_prices(instrument: TradedInstrument, state: InstrumentSnapshot, saved: BandSnapshot) -> None:
+    reference, band = instrument.reference, instrument.band
+    reference.last_trade_price, reference.start = state.last_trade_price, state.prices_start
+    reference.operator_price = state.reference_price
+    if saved.confirmation is _AWAITED:
+        reference.confirmation = Confirmation.AWAITED
+    elif saved.confirmation != _NOT_NEEDED:
+        reference.confirm(saved.confirmation)
+    band.center, band.start = state.band_center, state.band_start
+    band.update()
+    if saved.held is not None:
+        band.state = HELD
+        band.lowest, band.highest = saved.held
+
+
 def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _ShareName) -> None:
     instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band, market.rules)
     market.add_instrument(instrument)
@@ -314,21 +343,16 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     instrument.base_asset, instrument.quote_asset = state.base_asset, state.quote_asset
     instrument.quote_scale, instrument.fee_rates = state.quote_scale, state.fee_rates
-    instrument.last_trade_price, instrument.band_center = state.last_trade_price, state.band_center
-    instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     instrument.min_notional = state.min_notional
     instrument.max_price, instrument.max_position = state.max_price, state.max_position
     instrument.terms, instrument.open_interest, instrument.has_ended = state.terms, state.open_interest, state.has_ended
     market.positions.changed[state.symbol] = None
     market.track_closing_time(instrument)
-    instrument.protection, instrument.operator_price = state.protection, state.reference_price
+    instrument.protection = state.protection
     instrument.protection_bps, instrument.has_symmetric_fees = state.protection_bps, state.has_symmetric_fees
-    instrument.volatility_auction_s, instrument.confirmed_at = state.volatility_auction_s, band.confirmed_at
-    instrument.update_band()
-    if band.held is not None:
-        instrument.lowest_price, instrument.highest_price = band.held
-        instrument.is_band_held = True
-    instrument.published_band = describe_band(market, instrument)
+    instrument.set_volatility_auctions(state.volatility_auction_s)
+    _restore_prices(instrument, state, band)
+    instrument.band.published = describe_band(market, instrument)
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
         order = _restore_order(market, _decode_order(encoded), share_name)
         side, _ = instrument.sides[order.attributes.side]
@@ -337,7 +361,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
             side.show(order, state.peaks[order.position])
     for index, key, saved in state.waiting:
         instrument.waiting.queues[index].append(_restore_order(market, saved, share_name), key)
-    instrument.must_run_stops = instrument.waiting.has_stops() or instrument.is_band_held
+    instrument.must_run_stops = instrument.waiting.has_stops() or instrument.band.state is HELD
     market.count_open_lots(instrument)
 
 

@@ -469,7 +469,7 @@ class TapeWriter:
             phase=instrument.phase,
             units=instrument.units,
             max_order_qty=instrument.max_order_qty,
-            price_band_bps=instrument.price_band,
+            price_band_bps=instrument.band.width_bps,
             base_asset=instrument.base_asset,
             quote_asset=instrument.quote_asset,
             min_notional=instrument.min_notional,

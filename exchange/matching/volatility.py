@@ -21,7 +21,7 @@ from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:
     """Return a limit in ticks, no better than `limit`, with which an order trades only within the price band."""
-    best, lowest, highest = opposite.best(), instrument.lowest_price, instrument.highest_price
+    best, lowest, highest = opposite.best(), instrument.band.lowest, instrument.band.highest
     is_buy = opposite is instrument.book.asks
     if best is not None and not lowest <= best <= highest:
         return BELOW_ALL_PRICES if is_buy else ABOVE_ALL_PRICES
@@ -44,7 +44,7 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
     end = _find_end(instrument, tape.now)
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
     # A resting order through the band is the cause, because it makes orders at ordinary prices start an auction.
-    cause = maker if instrument.is_through_band(maker) else order
+    cause = maker if instrument.band.is_crossed_by(maker) else order
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
     assert instrument.auction is not None
     instrument.auction.starter = Starter(cause.participant, cause.position, date, met_own_order)
@@ -55,7 +55,7 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
 def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
     """Postpone an uncross that `next_phase` needs. Return False if it has been postponed before, or no time is left."""
     auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
-    if auction.next_phase is not None or end <= tape.now:
+    if auction.is_extended or end <= tape.now:
         return False
     # An auction keeps its phase, which decides what happens to at-the-opening and at-the-close orders.
     instrument.enter_phase(instrument.phase if instrument.phase.is_auction else TradingPhase.VOLATILITY_AUCTION, end)
@@ -69,7 +69,7 @@ def restart_extensions(market: Market, now: UtcNs) -> None:
     """Give each extended auction its full time again after an outage, in which no member could respond."""
     for instrument in market.instruments.values():
         auction = instrument.auction
-        if auction is not None and auction.next_phase is not None and instrument.volatility_auction_s:
+        if auction is not None and auction.is_extended and instrument.volatility_auction_s:
             auction.end = max(auction.end or 0, _find_extension_end(market, instrument, now))
     market.note_auction_ends()
 

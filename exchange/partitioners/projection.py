@@ -41,7 +41,7 @@ from exchange.records.trading.order_entry import (
     StatusRequest,
 )
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import RULES, find_rules
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     BandSet,
@@ -119,7 +119,7 @@ class Projection:
 
     def _on_reference_data(self, record: Payload) -> list[Payload]:
         if isinstance(record, LimitSet) and record.name == RULES:
-            self._state.announces_moves = record.value >= Rules.RELEASE_1_2
+            self._state.announces_moves = find_rules(record.value).projection_reports_moves
         if not (isinstance(record, InstrumentDelisted) and record.moved_to and self._state.announces_moves):
             return []
         is_affected = self._entry.key != "instrument" or self._entry.value == record.symbol

@@ -37,7 +37,7 @@ from exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, Rules
 
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """What applies until a calendar is set."""
@@ -60,7 +60,7 @@ class VenueState:
         self.announced: dict[str, ResultAnnounced] = {}
         """The results that have not been paid yet. One whose payment is held is a PaymentHeld."""
         self.payment_delays: dict[str, int] = {}
-        """The delay of each contract's latest announcement, in seconds. The rules of release 1.1 record none."""
+        """The delay of each contract's latest announcement, in seconds. Recorded from `has_payment_controls` on."""
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
@@ -120,7 +120,7 @@ class VenueState:
     @property
     def rules(self) -> Rules:
         """The rules that the decoders follow (decision 157)."""
-        return Rules(self.limits[RULES].value) if RULES in self.limits else Rules.RELEASE_1_0
+        return Rules(self.limits[RULES].value) if RULES in self.limits else FIRST_RULES
 
     def list_settled(self) -> list[str]:
         """Return the symbols of the settled contracts, in the order of their settlement."""

@@ -38,7 +38,6 @@ from exchange.records.trading.order_entry import (
     set_options,
 )
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.times import SECOND_NS
 from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, encode_fields, parse_timestamp
@@ -250,7 +249,10 @@ class RequestConverter:
         partition, request = outcome
         if reject_reason is not None:
             refused = _build_invalid_request(partition, message, route, reject_reason, "")
-            if isinstance(request, ReplaceOrder) and self._references[partition].state.rules >= Rules.RELEASE_1_5:
+            if (
+                isinstance(request, ReplaceOrder)
+                and self._references[partition].state.rules.rejected_replace_reduces_order
+            ):
                 refused = RefusedReplace(**structs.asdict(refused), terms=request)
             request = refused
         if not is_slow_path or isinstance(request, CancelOrder | InvalidCancel | StatusRequest):

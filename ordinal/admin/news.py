@@ -124,8 +124,8 @@ class NewsPublisher:
         partition = select_news_partition(peer.venue.symbol_partitions)
         # The partition's own state, because its partitioner cannot deliver to a participant that it does not know yet.
         fold = self._writer.folds[partition]
-        if (await fold.update(peer)).rules < Rules.RELEASE_1_1:
-            _settle(batch[0], ApiError("conflict", f"news: {Rules.RELEASE_1_1.requirement}"))
+        if not (await fold.update(peer)).rules.has_news:
+            _settle(batch[0], ApiError("conflict", f"news: {Rules.has_news.requirement}"))
             return
         await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)

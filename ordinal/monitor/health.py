@@ -37,7 +37,7 @@ from exchange.ledger.limits import LedgerLimits
 from exchange.records.ledger.names import TRANSACTOR
 from exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from exchange.records.trading import market_data
-from exchange.records.trading.rules import Rules
+from exchange.records.trading.rules import FIRST_RULES, Rules
 from exchange.runtime.operating_system import read_host_memory_bytes
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import SECOND_NS, LogTimeNs, MonotonicSeconds
@@ -152,7 +152,7 @@ class HealthEvaluator:
         self._host_memory_bytes = read_host_memory_bytes()
         self.member_streams: Mapping[str, int] = {}
         """The streams that participants and sessions can need, by partition. The monitor sets it."""
-        self.rules = Rules.RELEASE_1_0
+        self.rules = FIRST_RULES
         """The rules that the venue follows. The monitor sets them."""
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()

@@ -115,7 +115,7 @@ def _has_ended(venue: VenueState, markets: Mapping[str, MarketState], symbol: st
     return instrument.phase is TradingPhase.DELISTED or instrument.terms.announced_price is not None
 
 
-def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: int) -> list[Mark]:
+def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: Rules) -> list[Mark]:
     """Return the mark of each instrument that has one. A contract with a result is worth exactly that."""
     by_symbol: defaultdict[str, list[InstrumentState]] = defaultdict(list)
     for market in markets:
@@ -132,12 +132,12 @@ def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules
     return marks
 
 
-def _select_mark(states: Sequence[InstrumentState], rules: int) -> tuple[str, str] | None:
+def _select_mark(states: Sequence[InstrumentState], rules: Rules) -> tuple[str, str] | None:
     """Return the price and volume of an instrument, given its state in each partition that has had it, oldest first.
 
     After a move, the old partition's mark applies until the new one has traded as much. One lot cannot replace it.
     """
-    if rules < Rules.RELEASE_1_1:  # an upgrade is in progress, and market data has no marks yet
+    if not rules.publishes_marks:  # an upgrade is in progress
         trades = states[-1].summary.trades
         return (price_text(trades[-1].price, trades[-1].units), "0") if trades else None
     selected = None

@@ -39,7 +39,7 @@ class ClearingPartition:
 
     def __init__(self, rules: int = LATEST_RULES) -> None:
         self.transactor = Transactor("clearing")
-        self.transactor.ledger.state.rules = rules  # without a record, so that a test's first transaction has id 1
+        self.transactor.ledger.state.set_rules(rules)  # without a record, so that a test's first transaction has id 1
         self.now = START_TIME
         self.records: list[Record] = []
         self.transactions: list[Transaction] = []

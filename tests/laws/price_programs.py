@@ -1,6 +1,7 @@
 """Generates the refused replaces and mistyped prices that the rules of releases 1.4, 1.5 and 2.0 treat differently."""
 
 import random
+from collections.abc import Callable
 
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Record
@@ -18,15 +19,28 @@ from tests.kit.records import UNITS, instrument_set, new_order, participant_set,
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 from tests.laws.partitions import SequencedPartition
 
+_Script = Callable[[SequencedPartition, str, str, int], None]
+"""Writes the records of one member, given its name, its symbol and the lots of its orders."""
+
 
 def price_program(seed: int, length: int) -> list[Record]:
     """Return a symbol partition in which members make the same mistakes, half of them before an upgrade."""
-    choice, partition = random.Random(seed), SequencedPartition(Rules.RELEASE_1_4)
+    return _repeat_across_upgrade(_make_mistakes, Rules.RELEASE_1_4, Rules.RELEASE_1_5, seed, length)
+
+
+def retreat_program(seed: int, length: int) -> list[Record]:
+    """Return a symbol partition in which quotes retreat in a fast market, half of them before an upgrade to 2.0."""
+    return _repeat_across_upgrade(_retreat, Rules.RELEASE_1_5, Rules.RELEASE_2_0, seed, length)
+
+
+def _repeat_across_upgrade(script: _Script, old: Rules, new: Rules, seed: int, length: int) -> list[Record]:
+    """Let each member follow the script in an instrument of its own, and upgrade after half of the members."""
+    choice, partition = random.Random(seed), SequencedPartition(old)
     members = max(2, length // 20)
     for number in range(members):
         if number == members // 2:
-            partition.put("refdata", encode(rules_set(Rules.RELEASE_1_5)))
-        _make_mistakes(partition, f"M{number}", f"S{number}", lots=choice.randrange(20, 50))
+            partition.put("refdata", encode(rules_set(new)))
+        script(partition, f"M{number}", f"S{number}", choice.randrange(20, 50))
     return partition.records
 
 
@@ -70,17 +84,6 @@ def _make_mistakes(partition: SequencedPartition, member: str, symbol: str, lots
     enter("mistyped-again", SELL, 2)
     for _ in range(2):
         put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
-
-
-def retreat_program(seed: int, length: int) -> list[Record]:
-    """Return a symbol partition in which quotes retreat in a fast market, half of them before an upgrade to 2.0."""
-    choice, partition = random.Random(seed), SequencedPartition(Rules.RELEASE_1_5)
-    members = max(2, length // 20)
-    for number in range(members):
-        if number == members // 2:
-            partition.put("refdata", encode(rules_set(Rules.RELEASE_2_0)))
-        _retreat(partition, f"M{number}", f"S{number}", lots=choice.randrange(20, 50))
-    return partition.records
 
 
 def _retreat(partition: SequencedPartition, member: str, symbol: str, lots: int) -> None:

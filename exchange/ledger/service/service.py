@@ -149,8 +149,8 @@ class LedgerService:
         return self._view.scales
 
     @property
-    def rules(self) -> int:
-        """The value of Rules that the transactor follows."""
+    def rules(self) -> Rules:
+        """The rules that the transactor follows."""
         return self._view.rules
 
     @property
@@ -227,8 +227,8 @@ class LedgerService:
             error = TooLargeError if submissions else InvalidRequestError
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self.check_ready()
-        if Forced in [type(each.operation) for each in submissions] and self.rules < Rules.RELEASE_1_1:
-            raise UnavailableError(f"force: {Rules.RELEASE_1_1.requirement}")
+        if Forced in [type(each.operation) for each in submissions] and not self.rules.has_forced_operations:
+            raise UnavailableError(f"force: {Rules.has_forced_operations.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
             return _encode_submissions(submissions)  # it must not wait for room behind a payout run
@@ -280,7 +280,7 @@ class LedgerService:
         for each in submissions:
             operation = each.operation
             follows = isinstance(operation, FreezeAccount) and (ACCOUNT, operation.account) in earlier
-            if follows and state.rules >= Rules.RELEASE_1_1:
+            if follows and state.rules.has_submission_options:
                 options = replace(read_options(each), in_order=True)
                 ordered.append(SubmissionWithOptions(operation, each.reference, each.submitter, each.memo, options))
             else:

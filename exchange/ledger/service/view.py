@@ -13,6 +13,7 @@ from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.records.trading.rules import Rules
 from exchange.streams.api import History, ReadGapError, StreamClient
 
 
@@ -48,8 +49,8 @@ class LedgerView:
         return self._state.assets
 
     @property
-    def rules(self) -> int:
-        """The value of Rules that the transactor follows."""
+    def rules(self) -> Rules:
+        """The rules that the transactor follows."""
         return self._state.rules
 
     def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:

@@ -21,7 +21,6 @@ from exchange.records.trading.credit import (
     BudgetsClosed,
     RecallBudget,
 )
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
@@ -32,7 +31,7 @@ class Allocator:
     """Serves the ledger's `demands`.
 
     `emit` applies and outputs a transaction. `on_recall` is called when a recall for submissions may be over. `resume`
-    is its counterpart under the rules of release 1.0, and takes a stream, the time, and whether the wait has timed out.
+    is its counterpart before `schedules_submissions`, and takes a stream, the time, and whether the wait has timed out.
     """
 
     def __init__(
@@ -97,7 +96,7 @@ class Allocator:
             key = report.account, report.asset
             if report.recall and (progress := self._ledger.recalls.get(partition)):
                 progress.answered, progress.silent_since = report.recall, now
-            if self._ledger.state.rules >= Rules.RELEASE_1_1:
+            if self._ledger.state.rules.returned_funds_raise_request:
                 self._raise_demands(key, partition, int(report.amount))
             if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
                 demands[key][0].awaited.remove(partition)
@@ -183,7 +182,7 @@ class Allocator:
         demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
         demand.recall = builder.state.last_id + 1
         builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
-        if builder.state.rules >= Rules.RELEASE_1_1:
+        if builder.state.rules.recall_waits_while_answered:
             for partition in demand.awaited:
                 progress = self._ledger.recalls.setdefault(partition, RecallProgress())
                 if progress.answered >= progress.sent:

@@ -16,7 +16,6 @@ from exchange.records.trading.credit import (
     GrantBudget,
     RevokeBudget,
 )
-from exchange.records.trading.rules import Rules
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:
@@ -88,7 +87,7 @@ def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: in
 def block_orders(builder: TransactionBuilder, account: str, partition: str) -> None:
     """Instruct a matcher to cancel the orders of a blocked account, and to reject those that wait for funds."""
     state = builder.state
-    if state.rules < Rules.RELEASE_1_1:
+    if not state.rules.blocks_accounts:
         return  # under these rules, the matcher cancels them when a grant says that no funds are free
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"

@@ -23,7 +23,6 @@ from exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _NEW_ACCOUNT = Account()
@@ -236,7 +235,7 @@ class TransactionBuilder:
     def _list_withholding(self, account: str, asset: str, shortfall: int) -> list[str]:
         """Return the partitions that have not answered a recall, if their unreserved budgets cover a shortfall."""
         demands = self.ledger.demands.get((account, asset))
-        if not demands or self.state.rules < Rules.RELEASE_1_5:
+        if not demands or not self.state.rules.names_silent_partitions:
             return []
         unreserved = {
             budget.partition: int(budget.amount) - int(budget.reserved)

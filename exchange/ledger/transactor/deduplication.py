@@ -48,7 +48,7 @@ class _Page(NamedTuple):
 
 
 class _Times(msgspec.Struct, array_like=True):
-    """What the window keeps from the rules of release 1.1 on."""
+    """What the window keeps from the rule `deduplicates_by_operations` on."""
 
     count: int = 0
     """The position of the window, which each executed operation advances."""
@@ -125,16 +125,16 @@ class DeduplicationWindow:
             self._drop_page()
 
     def count_transactions(self, count: int, size: int) -> None:
-        """Move the window past the first `count` transactions of any kind, which is the rule of release 1.0."""
+        """Move the window past the first `count` transactions of any kind, as before `deduplicates_by_operations`."""
         if self._close_page(count, size):
             while self._pages and self._pages[0].end <= count - size:
                 for key in self._pages.popleft().keys:
                     del self._shards[crc32(key) % _SHARDS][key]
 
-    def leave_release_1_0(self, count: int, now: UtcNs, size: int, known_uses: Collection[int]) -> None:
+    def start_counting_operations(self, count: int, now: UtcNs, size: int, known_uses: Collection[int]) -> None:
         """Count operations from now on, after `count` transactions. What is remembered stays for a whole window.
 
-        Release 1.0 did not note what it forgot. `known_uses` has the ids of some first uses of references, if any.
+        The old window did not note what it forgot. `known_uses` has the ids of some first uses of references, if any.
         """
         keys = chain(*(page.keys for page in self._pages), self._open_keys)
         values = (self._shards[crc32(key) % _SHARDS][key] for key in keys)

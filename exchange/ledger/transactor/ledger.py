@@ -28,7 +28,6 @@ from exchange.records.ledger.transactions import (
     count_entries_before_fees,
 )
 from exchange.records.trading.reference_data import REMEMBERED_TRADES
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _PART = "booked-trades"
@@ -38,7 +37,6 @@ _WAITING_PART = "waiting"
 _WAIT_LIST_PART = "wait-list"
 _RECALLS_PART = "recalls"
 _POSITIONS_PART = "matcher-positions"
-_RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """A lookup here is faster than `isinstance`, which every transfer would pay for."""
 
@@ -197,7 +195,8 @@ SUBMISSIONS = OPERATIONS_PREFIX
 class Demand(msgspec.Struct, array_like=True, gc=False):
     """A need for funds that may be in credit budgets.
 
-    `source` is a symbol partition or SUBMISSIONS. Under the rules of release 1.0, it may be a submission's stream.
+    `source` is a symbol partition or SUBMISSIONS. Before the rule `schedules_submissions`, it may also be the stream
+    of a submission.
     """
 
     source: str
@@ -225,7 +224,7 @@ class RecallProgress(msgspec.Struct, array_like=True, gc=False):
 
 
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A submission that waits under the rules of release 1.0. `recalled` has the funds for which it has waited."""
+    """A submission that waits in `stream_queues.py`. `recalled` has the funds for which it has waited."""
 
     stream_position: int
     time: UtcNs
@@ -248,7 +247,7 @@ class Ledger:
         self.expiries = ExpiryQueue(self.state.holds)
         self.demands: dict[FundsKey, list[Demand]] = {}
         self.queued: dict[str, deque[QueuedSubmission]] = {}
-        """Under the rules of release 1.0: by stream, a submission that waits for a recall and those after it."""
+        """Before `schedules_submissions`: by stream, a submission that waits for a recall and those after it."""
         self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
         """By symbol partition."""
@@ -263,7 +262,7 @@ class Ledger:
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
-        had_old_rules = self.state.rules < _RELEASE_1_1
+        was_counting_transactions = not self.state.rules.deduplicates_by_operations
         self.state.apply(transaction)
         for effect in transaction.details.effects:  # `isinstance` is several times slower when it fails
             if type(effect) is Hold:
@@ -278,12 +277,12 @@ class Ledger:
             self.trades.apply(transaction)
         if self.state.max_prices:
             self.matcher_positions.apply(self.state, transaction)
-        if had_old_rules:
+        if was_counting_transactions:
             state, size = self.state, self.limits.deduplication_window
-            if state.rules < _RELEASE_1_1:
-                self.window.count_transactions(state.count, size)
+            if state.rules.deduplicates_by_operations:
+                self.window.start_counting_operations(state.count, transaction.time, size, state.last_uses.values())
             else:
-                self.window.leave_release_1_0(state.count, transaction.time, size, state.last_uses.values())
+                self.window.count_transactions(state.count, size)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""

@@ -57,7 +57,7 @@ from exchange.records.positions import skip_lost
 from exchange.records.trading.credit import ParticipantChanged
 from exchange.records.trading.entities import Instrument, Participant, parse_decimal
 from exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import RULES
 from exchange.runtime.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
@@ -169,7 +169,7 @@ def _set_participant(builder: TransactionBuilder, participant: Participant) -> N
             _move(builder, EXTERNAL, account, asset, amount)
     state = builder.state
     tightened = [asset for asset, old_line in (old_lines or {}).items() if lines.get(asset, 0) < int(old_line)]
-    is_newly_checked = participant.credit_check and account not in state.checked and state.rules >= Rules.RELEASE_1_1
+    is_newly_checked = participant.credit_check and account not in state.checked and state.rules.blocks_accounts
     if is_newly_checked and account in state.accounts:
         tightened = list(state.accounts[account].balances)
     for asset in tightened:
@@ -232,7 +232,7 @@ def _check_frozen_entries(builder: TransactionBuilder, since: Savepoint) -> None
     """
     moved = [entry for entry in builder.entries[since.entries :] if entry.amount]
     only_arrive = all(entry.account == EXTERNAL for entry in moved if int(entry.amount) < 0)
-    if not only_arrive or builder.state.rules < Rules.RELEASE_1_2:
+    if not only_arrive or not builder.state.rules.frozen_account_accepts_deposits:
         _check_not_frozen(builder, *(entry.account for entry in moved))
 
 

@@ -1,4 +1,4 @@
-"""The rule of release 1.0 for waiting submissions, which older logs need: a whole stream waits for each recall."""
+"""How submissions wait before the rule `schedules_submissions`, in older logs: a whole stream waits for a recall."""
 
 from collections import deque
 from functools import partial

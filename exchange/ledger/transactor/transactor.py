@@ -65,7 +65,7 @@ from exchange.records.positions import Destination, Outputs
 from exchange.records.trading import clock, reference_data
 from exchange.records.trading.credit import BlockAccount, BudgetReport
 from exchange.records.trading.reference_data import ParticipantSet
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import RULES
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 VERSION = 10
@@ -74,7 +74,6 @@ VERSION = 10
 _Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
-_RELEASE_1_1 = Rules.RELEASE_1_1
 
 _NAMED_INPUTS = (clock.STREAM, reference_data.STREAM, epochs.LOSS_STREAM, venue_time.STREAM)
 _SHARED = Details(shared=True)
@@ -115,7 +114,7 @@ class Transactor:
         """Execute a record and return its transaction, followed by those that it allows or makes necessary."""
         self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
-            scheduler = self._scheduler if self.ledger.state.rules >= _RELEASE_1_1 else self._stream_queues
+            scheduler = self._scheduler if self.ledger.state.rules.schedules_submissions else self._stream_queues
             scheduler.submit(stream, stream_position, sequencing_time, payload)
         elif stream.startswith(TRADES_PREFIX):
             self._on_market_record(stream, stream_position, sequencing_time, payload)
@@ -226,12 +225,12 @@ class Transactor:
                 window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
                 state.last_uses[bucket] = transaction.id
             state.apply_entries(transaction.id, entries)
-            if state.rules < _RELEASE_1_1:
+            if not state.rules.deduplicates_by_operations:
                 window.count_transactions(state.count, ledger.limits.deduplication_window)
             self._outputs.append((self._destination, encode(transaction)))
         else:
             self._commit_submission(submission, transaction, keys)
-        if state.rules >= _RELEASE_1_1:
+        if state.rules.deduplicates_by_operations:
             is_busy = options.has_more or bool(ledger.wait_list.submissions)
             window.count_operation(now, ledger.limits.deduplication_window, is_busy)
         return None
@@ -350,7 +349,7 @@ class Transactor:
         elif isinstance(record, reference_data.LimitSet) and record.name == RULES:
             self._block_new_debtors(now)
             self._revoke_owed_cash(now)
-        if self.ledger.state.rules >= _RELEASE_1_1:  # what still waits under the old rules continues under the new ones
+        if self.ledger.state.rules.schedules_submissions:  # it takes over what still waits under the old rules
             for source, queued in self._stream_queues.take_all():
                 self._scheduler.submit(source, queued.stream_position, now, queued.payload)
 
@@ -377,7 +376,7 @@ class Transactor:
     def _revoke_owed_cash(self, now: UtcNs) -> None:
         """Take out of the budgets the cash that must pay for the positions that have yet to be converted."""
         state = self.ledger.state
-        if state.rules < Rules.RELEASE_1_5:
+        if not state.rules.counts_unconverted_positions:
             return
         for quote in dict.fromkeys(state.contracts[name].quote for name in state.converting):
             self._allocator.revoke_uncovered([(account, quote) for account in state.budgets], now)

@@ -39,7 +39,6 @@ from exchange.records.trading.entities import Participant
 from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import CancelReason
 from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
@@ -53,7 +52,7 @@ _TOO_MANY_PARKED = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} reques
 
 _SUSPENDED = Reject(RejectReason.CREDIT_UNAVAILABLE, "the budgets are suspended until the operator resets them")
 
-_BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Wait(Enum):
@@ -106,10 +105,10 @@ class CreditHandler:
         else:
             least, wanted = self._find_costs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
-            if attributes.side is _BUY and self._market.rules >= _RELEASE_1_1:
+            if attributes.side is _BUY and self._market.rules.carries_all_fee_fractions:
                 overdue = find_overdue_fees(self._market, participant, instrument)
                 least, wanted = least + overdue, None if wanted is None else wanted + overdue
-            if wanted == 0 and self._market.rules >= _RELEASE_1_1:
+            if wanted == 0 and self._market.rules.empty_market_buy_needs_funds:
                 # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
                 wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
@@ -122,13 +121,17 @@ class CreditHandler:
 
     def _may_overtake(self, replaced: Order | None, attributes: OrderAttributes) -> bool:
         """Return whether a request need not wait behind others. A retreat's order would trade at its old price."""
-        return replaced is not None and self._market.rules >= Rules.RELEASE_2_0 and is_retreat(replaced, attributes)
+        return (
+            replaced is not None
+            and self._market.rules.retreat_overtakes_waiting_orders
+            and is_retreat(replaced, attributes)
+        )
 
     def must_park_stop(self, order: Order, position: int) -> bool:
         """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""
         participant, attributes = order.participant, order.attributes
         credit, instrument = self._funds.credit.get(participant), self._market.instruments[attributes.symbol]
-        if credit is None or self._market.rules < _RELEASE_1_1:
+        if credit is None or not self._market.rules.triggered_stop_waits_for_funds:
             return False
         if attributes.order_type != STOP or attributes.side is not _BUY or instrument.auction is not None:
             return False  # its reservation covers all that it can spend now
@@ -205,11 +208,11 @@ class CreditHandler:
         """Return the most that a market buy could spend, usually its `sweep_cost`. None means that it has no limit."""
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
-        if best_offer is None or highest_offer is None or self._market.rules < _RELEASE_1_1:
+        if best_offer is None or highest_offer is None or not self._market.rules.market_buy_requests_worst_cost:
             return sweep_cost
         has_auctions = bool(instrument.volatility_auction_s)
-        is_offer_through_band = has_auctions and best_offer < instrument.lowest_price
-        if has_auctions and bound is not None and (bound > instrument.highest_price or is_offer_through_band):
+        is_offer_through_band = has_auctions and best_offer < instrument.band.lowest
+        if has_auctions and bound is not None and (bound > instrument.band.highest or is_offer_through_band):
             price = bound  # it may start an auction, in which it reserves at its bound
         elif is_offer_through_band or self._may_pass_offers(participant, attributes):
             price = highest_offer if bound is None else min(bound, highest_offer)
@@ -369,7 +372,7 @@ class CreditHandler:
         # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
-                if record.request > credit.blocked_through and self._market.rules >= _RELEASE_1_1:
+                if record.request > credit.blocked_through and self._market.rules.blocks_accounts:
                     credit.granted_since_block[record.asset] = None
                 self._apply_grant(record, credit.budgets[record.asset])
             elif isinstance(record, BlockOrders):

@@ -23,7 +23,6 @@ from exchange.records.trading.reference_data import (
     ResultWithdrawn,
 )
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.terms import Terms, read_terms
 from exchange.records.trading.trade_tape import CancelReason
 
@@ -56,7 +55,7 @@ class ListingHandler:
         instrument = self._market.instruments[record.instrument.symbol]
         instrument.quote_scale = record.quote_scale
         self._market.count_open_lots(instrument)
-        if self._market.rules >= Rules.RELEASE_1_1:
+        if self._market.rules.publishes_contract_terms:
             terms = read_terms(record.instrument)
             if is_silent:  # market data takes these from the listing itself
                 instrument.terms, instrument.open_interest = terms, "0" if terms.cash_settled else None
@@ -104,7 +103,7 @@ class ListingHandler:
         if record.settlement_price is not None:
             self._market.positions.close(record.symbol)
             self._tape.write_settled(record.symbol, parse_decimal(record.settlement_price))
-            if self._market.rules >= Rules.RELEASE_1_1:
+            if self._market.rules.publishes_contract_terms:
                 price = record.settlement_price
                 terms = structs.replace(instrument.terms, announced_price=None, settles_at=None, settlement_price=price)
                 self._set_terms(instrument, structs.replace(terms, cash_settled=True))
@@ -170,7 +169,7 @@ class ListingHandler:
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
             instrument.clear_prices(self._tape.cause)
         is_reworded = listing.cash_settled and listing.description != instrument.terms.description
-        if is_reworded and self._market.rules >= Rules.RELEASE_1_2:  # the orders were priced for the old text
+        if is_reworded and self._market.rules.rewording_cancels_orders:
             self._cancel_orders(instrument, CancelReason.DESCRIPTION_CHANGED)
         is_affected = self._market.credit and instrument.fee_rates != listing.fee_rates
         instrument.apply_listing(listing, self._tape.cause)

@@ -71,7 +71,6 @@ from exchange.records.trading.reject_reasons import (
     RejectCause,
     RejectReason,
 )
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import CancelReason, Requester
 from exchange.runtime.times import MILLISECOND_NS, UtcNs
 
@@ -244,7 +243,7 @@ class OrderHandler:
             if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
                 reject = Reject(RejectReason.INSTRUMENT_DELISTED)
             is_cancel = isinstance(request, InvalidCancel)
-            if self._market.rules >= Rules.RELEASE_1_5:  # so that safe mode does not hide the refusal of a replace
+            if self._market.rules.rejected_replace_reduces_order:  # safe mode must not hide that it is stale
                 stale = stale or reject.reason is RejectReason.STALE_ORDER
             reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
         if isinstance(request, InvalidOrder):
@@ -273,7 +272,7 @@ class OrderHandler:
         is_lookup = request.order_position == NO_ORDER and request.symbol == ANY_SYMBOL
         if source.ids is None:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
-        elif is_lookup and scope is None and self._market.rules >= Rules.RELEASE_1_3:
+        elif is_lookup and scope is None and self._market.rules.looks_up_cl_ord_ids:
             self._look_up(source, source.ids, request)
         elif not by_order_id and request.symbol not in self._market.instruments:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
@@ -398,7 +397,7 @@ class OrderHandler:
         reason = validate_listing(request, instrument) or validate_replace_attributes(
             request.order_type, request.time_in_force, price, quantity, instrument, current
         )
-        if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules >= Rules.RELEASE_1_4:
+        if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules.oversized_order_can_be_reduced:
             assert quantity is not None
             if current is not None and quantity < current.quantity:
                 # A member must be able to reduce an order after `largest_order` was lowered. That was the last check.
@@ -425,7 +424,7 @@ class OrderHandler:
         is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
-        if ids is None or target is None or is_duplicate or self._market.rules < Rules.RELEASE_1_5:
+        if ids is None or target is None or is_duplicate or not self._market.rules.rejected_replace_reduces_order:
             return
         if not isinstance(request, ReplaceOrder | InvalidReplace) or not target.matches(request.symbol, request.side):
             return
@@ -441,7 +440,7 @@ class OrderHandler:
         cause = REJECT_CAUSES[reject.reason]
         if cause is not RejectCause.STATE:
             return cause is RejectCause.LOAD
-        if self._market.rules < Rules.RELEASE_2_0 or (terms := _find_terms(request)) is None:
+        if not self._market.rules.replace_rejected_for_state_reduces_order or (terms := _find_terms(request)) is None:
             return False
         # Some states, such as safe mode, precede the checks of the terms, and so can hide a fault of the request.
         instrument, terms = self._market.instruments[terms.symbol], _drop_repeats(terms, target.order.attributes)

@@ -163,7 +163,7 @@ class PhaseHandler:
         """Take an instrument to a phase, with any uncross, or extend its auction. `end` is an auction's time limit."""
         price = None
         if instrument.phase is TradingPhase.HALTED:
-            instrument.widen_band(self._tape.cause)
+            instrument.band.widen(self._tape.cause)
         if _needs_uncross(instrument, phase):
             outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)

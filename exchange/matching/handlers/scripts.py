@@ -31,7 +31,6 @@ from exchange.records.trading.order_entry import (
     unwrap,
 )
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.scripts import (
     COUNTERPARTY,
     LATEST_ORDER,
@@ -96,7 +95,7 @@ class ScriptHandler:
         if step.is_rejected and isinstance(request, NewOrder | ChangeRequest):
             self._orders.reject(source, request, Reject(RejectReason.SCRIPTED, step.overrides.decode("latin-1")))
             return
-        if isinstance(request, NewOrder) and self._market.rules >= Rules.RELEASE_1_1:
+        if isinstance(request, NewOrder) and self._market.rules.scripts_know_latest_order:
             self._market.latest_released = self._tape.cause
         self._execute(source, step.request)
 
@@ -149,7 +148,7 @@ class ScriptHandler:
         )
         other = Order(COUNTERPARTY, COUNTERPARTY, b"", self._tape.cause, f"FILL-{self._tape.cause}", terms)
         other.leaves, other.notional = 0, step.price * step.quantity
-        self._market.instruments[terms.symbol].republish_band()  # this trade does not move it
+        self._market.instruments[terms.symbol].band.republish()  # this trade does not move it
         if target.terminal_status is None:
             self._executor.trade_with(order, other)
             return None

@@ -18,6 +18,7 @@ from exchange.matching.max_notional import count_excess
 from exchange.matching.order_book import Order
 from exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
 from exchange.matching.order_validation import validate_band
+from exchange.matching.price_band import AWAITED, HELD, WIDE
 from exchange.matching.self_trade import find_prevention
 from exchange.matching.tape_writer import TapeWriter
 from exchange.records.trading.phases import TradingPhase
@@ -56,10 +57,10 @@ class StopHandler:
                 self._park(instrument, order)
             else:
                 self._execute(instrument, order)
-        waiting = instrument.waiting
-        if instrument.is_band_held and waiting.triggered.first() is None and waiting.parked_stops.first() is None:
-            instrument.update_band()  # the cascade has ended
-        instrument.must_run_stops = waiting.has_stops() or instrument.is_band_held
+        waiting, band = instrument.waiting, instrument.band
+        if band.state is HELD and waiting.triggered.first() is None and waiting.parked_stops.first() is None:
+            band.update()  # the cascade has ended
+        instrument.must_run_stops = waiting.has_stops() or band.state is HELD
 
     def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
         """Cancel the stop-limit orders that rest through the wide band, which did not check them at their trigger.
@@ -69,7 +70,7 @@ class StopHandler:
         """
         if instrument.volatility_auction_s:
             return
-        lowest, highest = instrument.find_wide_band()
+        lowest, highest = instrument.band.find_wide_limits()
         bids = takewhile(lambda order: order.price > highest, instrument.book.bids.orders())
         offers = takewhile(lambda order: order.price < lowest, instrument.book.asks.orders())
         for order in [*bids, *offers]:
@@ -122,8 +123,8 @@ class StopHandler:
 
 def _is_checked_by_band(instrument: TradedInstrument) -> bool:
     """Return False in an auction and after a halt, when a stop must be able to follow a gap of any size."""
-    has_operator_price = instrument.confirmed_at is None
-    return instrument.auction is None and (has_operator_price or not instrument.is_band_wide)
+    has_operator_price = instrument.reference.confirmation is AWAITED
+    return instrument.auction is None and (has_operator_price or instrument.band.state is not WIDE)
 
 
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from exchange.records.tables import Key, Problem, Table, flatten_annotation, list_keys
-from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, LATEST_RULES, Rules
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +30,9 @@ def list_gates(key: Key) -> list[Since]:
 def find_required_rules(key: Key, value: object) -> Rules:
     """Return the earliest rules under which a key may have this value."""
     if value == key.default:  # a record omits it
-        return Rules.RELEASE_1_0
+        return FIRST_RULES
     needed = (gate.rules for gate in list_gates(key) if gate.only is None or gate.only(value))
-    return max(needed, default=Rules.RELEASE_1_0)
+    return max(needed, default=FIRST_RULES)
 
 
 def check_additions(path: str, entity: Table, rules: Rules) -> Iterator[Problem]:

@@ -17,7 +17,6 @@ from exchange.records.trading import operator_commands, trade_tape
 from exchange.records.trading.credit import CREDIT, BudgetInstruction, BudgetReport
 from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
 from exchange.records.trading.reference_data import ParticipantSet
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import OperatorPeer
@@ -31,7 +30,7 @@ _CREDIT_STREAMS = (CREDIT, trade_tape.STREAM, TRADES_PREFIX, TRANSACTIONS)
 
 def list_affected(state: VenueState, decoder: str, record: Record) -> list[str]:
     """Return the checked participants whose credit is wrong if `decoder` skips a record."""
-    if decoder not in _CREDIT_DECODERS or state.rules < Rules.RELEASE_1_1:
+    if decoder not in _CREDIT_DECODERS or not state.rules.suspends_budgets:
         return []
     checked = [name for name, each in state.participants.items() if each.participant.credit_check]
     decoded = try_decode(decode_record, record.payload)

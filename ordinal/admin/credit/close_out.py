@@ -71,8 +71,8 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
         state = await context.writer.log.update(peer)
         find_participant(state, name)
         partition = find_instrument(state, body.symbol).partition
-        if state.rules < Rules.RELEASE_1_2:
-            raise ApiError("conflict", f"close-out: {Rules.RELEASE_1_2.requirement}")
+        if not state.rules.has_close_outs:
+            raise ApiError("conflict", f"close-out: {Rules.has_close_outs.requirement}")
         if not state.participants[name].participant.credit_check:
             raise ApiError("conflict", f"{name} is not credit-checked, so it is never overdrawn")
         # Two partitions can trade the same asset. Holding the stream in all lets one close-out run at a time.

@@ -375,8 +375,9 @@ async def _shift_reference_price(context: Context, peer: OperatorPeer, instrumen
     """
     if (ticks := instrument.reference_ticks) is None:
         return
-    if context.writer.log.state.rules < Rules.RELEASE_1_5:
-        raise ApiError("conflict", f"reference_price: moving the price band {Rules.RELEASE_1_5.requirement}")
+    if not context.writer.log.state.rules.operator_price_moves_band:
+        requirement = Rules.operator_price_moves_band.requirement
+        raise ApiError("conflict", f"reference_price: moving the price band {requirement}")
     price = price_text(ticks - 1 if ticks > 1 else ticks + 1, instrument.units)
     wanted = Wanted(Entities(instruments=(structs.replace(instrument, reference_price=price),)))
     await publish_plan(context, peer, (await _plan(context, peer, wanted, why)).records)

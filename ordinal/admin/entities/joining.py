@@ -204,8 +204,8 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
         )
     async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
-        if state.rules < Rules.RELEASE_1_1:
-            raise InvalidKeysError([Problem("joining", Rules.RELEASE_1_1.requirement, is_conflict=True)])
+        if not state.rules.has_joining:
+            raise InvalidKeysError([Problem("joining", Rules.has_joining.requirement, is_conflict=True)])
         code = code or (generate_code() if state.joining is None else state.joining.join_code)
         record = JoiningOpened(_read_keys(context, body), code, body.max_participants, context.who, body.why)
         if problems := list(check_additions("participant", record.participant, state.rules)):

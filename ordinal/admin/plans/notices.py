@@ -15,7 +15,6 @@ from exchange.records.codec import encode
 from exchange.records.trading import news
 from exchange.records.trading.news import NewsPublished, select_news_partition
 from exchange.records.trading.reference_data import InstrumentSet, PaymentHeld, ResultAnnounced, ResultWithdrawn
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.wording import describe_rewording
@@ -31,7 +30,7 @@ class Notice(NamedTuple):
 
 def write_notices(state: VenueState, record: object) -> Iterator[Notice]:
     """Yield the news about a record of the plan log. `state` is the one before it."""
-    if state.rules < Rules.RELEASE_1_2:  # release 1.1 has sent none, and cannot read NoticesSent
+    if not state.rules.sends_contract_notices:  # an earlier release cannot read NoticesSent
         return
     match record:
         case InstrumentSet(new) if new.symbol in state.instruments:
@@ -63,7 +62,7 @@ async def publish_notices(peer: OperatorPeer, state: VenueState, notices: Sequen
     Do not wait for their delivery: in a start, no partitioner runs yet.
     """
     venue = peer.venue
-    if notices and venue.symbol_partitions and state.rules >= Rules.RELEASE_1_1:
+    if notices and venue.symbol_partitions and state.rules.has_news:
         partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
         items = [
             NewsPublished(

@@ -56,7 +56,7 @@ from exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, RuleChange, Rules
 from exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from exchange.runtime.times import SECOND_NS, UtcNs, UtcSeconds
 from gateway.sessions.credentials import TOKEN_HASH_PREFIX
@@ -99,7 +99,7 @@ class Wanted:
     """Whether to publish a settlement again if the contract is already settled."""
     removed_sessions: tuple[str, ...] = ()
     revoked_tokens: tuple[str, ...] = ()
-    rules: Rules = Rules.RELEASE_1_0
+    rules: Rules = FIRST_RULES
     """The rules to adopt, unless the venue has these or later ones."""
 
 
@@ -240,18 +240,18 @@ class _Planner:
             message = f"changed to {format_setting(new)}; must keep the published value {format_setting(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
 
-    def _require_rules(self, rules: Rules, key: str) -> None:
+    def _require_rules(self, change: RuleChange, key: str) -> None:
         """Reject a new kind of record or of change during an upgrade. A new key of an entity has `Since` instead."""
-        if max(self._state.rules, self._wanted.rules) < rules:
-            self._problems.append(Problem(key, rules.requirement, is_conflict=True))
+        if max(self._state.rules, self._wanted.rules) < change.since:
+            self._problems.append(Problem(key, change.requirement, is_conflict=True))
 
     def _set_rules(self, rules: Rules) -> None:
-        """Set the rules, and publish the checked participants again: the ledger of release 1.0 did not note them.
+        """Set the rules, and publish the checked participants again: the ledger notes them from `blocks_accounts` on.
 
         A partition receives only records that differ from those it has, so the plan needs a `why` of its own.
         """
         self._add(RulesSet(rules), [Change("rules", "changed", self._state.rules.release, rules.release)])
-        if self._state.rules == Rules.RELEASE_1_0:
+        if not self._state.rules.blocks_accounts:
             self._plan.records += (it for it in self._state.participants.values() if it.participant.credit_check)
 
     def _set_limit(self, name: str, value: int) -> None:
@@ -282,7 +282,7 @@ class _Planner:
 
     def _set_instrument_defaults(self, new: InstrumentDefaults) -> None:
         if changes := _describe("instrument_defaults", self._state.instrument_defaults, new):
-            self._require_rules(Rules.RELEASE_1_2, "instrument_defaults")
+            self._require_rules(Rules.has_instrument_defaults, "instrument_defaults")
             self._add(InstrumentDefaultsSet(new), changes)
 
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
@@ -311,7 +311,7 @@ class _Planner:
             self._add(structs.replace(record, halted=True), [Change(key, "listed again, halted"), *changes])
             return
         for name in list_reworded(old, new):
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")  # an earlier matcher would keep the orders
+            self._require_rules(Rules.rewording_cancels_orders, f"{key}.{name}")
             self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
         # A partition may still lack the earlier record, so a later one must start the instrument halted too.
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
@@ -350,12 +350,12 @@ class _Planner:
             self._add(structs.replace(delisted, repeats=delisted.repeats + 1), [Change(key, "settled again")])
 
     def _announce(self, symbol: str, price: str, settles_at: UtcNs) -> None:
-        self._require_rules(Rules.RELEASE_1_1, "after_s")
+        self._require_rules(Rules.publishes_contract_terms, "after_s")
         if not self._facts.monitors:
             remedy = "add one, or settle at once, without a min_settlement_delay_s"
             message = f"needs a process with the role `monitor`, which makes the payment; {remedy}"
             self._problems.append(Problem("after_s", message, is_conflict=True))
-        if self._wanted.settlement_delay_s and self._state.rules >= Rules.RELEASE_1_2:
+        if self._wanted.settlement_delay_s and self._state.rules.has_payment_controls:
             self._plan.records.append(PaymentDelaySet(symbol, self._wanted.settlement_delay_s))
         action = f"announced at {price}, to be paid at {time_text(settles_at)}"
         self._add(ResultAnnounced(symbol, price, settles_at), [Change(f"instrument[{symbol}]", action)])
@@ -367,8 +367,9 @@ class _Planner:
             message = "has no announced result" if paid is None else f"was settled at {paid}, which is final"
             if symbol not in state.withdrawn:
                 self._problems.append(Problem(key, message, is_conflict=True))
-        elif state.rules < Rules.RELEASE_1_2:
-            message = f"{Rules.RELEASE_1_2.requirement}. Until then, announce the result again with a longer delay"
+        elif not state.rules.has_payment_controls:
+            remedy = "announce the result again with a longer delay"
+            message = f"{Rules.has_payment_controls.requirement}. Until then, {remedy}"
             self._problems.append(Problem("withdraw-result", message, is_conflict=True))
         else:
             changes = [Change(key, f"result {result.price} withdrawn")]
@@ -482,13 +483,14 @@ class _Planner:
                 self._plan.records.append(SessionSet(session, password_hash))
 
 
-def _describe_reference(old: Instrument, new: Instrument, rules: int, forgets_trades: bool) -> list[str]:
+def _describe_reference(old: Instrument, new: Instrument, rules: Rules, forgets_trades: bool) -> list[str]:
     """Return a note if the price band will not measure from the price that the operator may expect."""
     if new.price_band is None:
         return []
-    if rules < Rules.RELEASE_1_5:
+    if not rules.operator_price_moves_band:
         is_new = new.reference_price not in (None, old.reference_price)
-        return [f"{new.symbol}: moving the price band {Rules.RELEASE_1_5.requirement}"] if is_new else []
+        requirement = Rules.operator_price_moves_band.requirement
+        return [f"{new.symbol}: moving the price band {requirement}"] if is_new else []
     if not forgets_trades or new.reference_price != old.reference_price:
         return []
     effect = "is off" if new.reference_price is None else f"measures from {new.reference_price}"
@@ -595,7 +597,7 @@ def find_missing_records(
     # Safe mode begins first and ends last, because a calendar or a participant can make a matcher uncross an auction.
     records: list[RefdataRecord] = [venue.safe_mode] if venue.safe_mode and not held.safe_mode else []
     # An older matcher would ignore this limit, so its checkpoint would disagree with a later replay.
-    withheld = {REMEMBERED_ORDER_DAYS} if venue.rules < Rules.RELEASE_1_3 else set()
+    withheld = set() if venue.rules.forgets_cl_ord_ids_by_age else {REMEMBERED_ORDER_DAYS}
     records += _find_missing_limits(venue, held, _MATCHER_LIMITS - withheld)
     if (venue.calendar.calendar, venue.calendar.zone) != (held.calendar.calendar, held.calendar.zone):
         is_initial = held.calendar is DEFAULT_CALENDAR and not held.last_settings

@@ -20,7 +20,6 @@ from exchange.records.trading.reference_data import (
     RefdataRecord,
     ResultAnnounced,
 )
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.api.errors import ApiError
@@ -81,7 +80,7 @@ def plan_due_results(
         earliest = up_since + min(delay_s, RECOVERY_S) * SECOND_NS
         was_held = isinstance(result, PaymentHeld) or result.settles_at <= held_until
         if is_held:
-            if state.rules >= Rules.RELEASE_1_2 and not isinstance(result, PaymentHeld):
+            if state.rules.has_payment_controls and not isinstance(result, PaymentHeld):
                 records.append(PaymentHeld(result.symbol, result.price, result.settles_at, result.who, result.why))
         elif was_held or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
             records.append(restart_delay(state, result, now))

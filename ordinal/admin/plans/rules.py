@@ -9,7 +9,7 @@ from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
 from exchange.records.trading.reference_data import CONFIG
-from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import HostStatus
@@ -44,7 +44,7 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_star
         problem = f"the rules of release {state.rules.release} still apply"
         return f"{problem}; those of {LATEST_RULES.release} follow once you {', '.join(steps)}"
     why = f"rules of release {LATEST_RULES.release}"
-    if state.rules == Rules.RELEASE_1_0:  # its `activate` does not read the plan log, and so would not see the rules
+    if not state.rules.activation_checks_rules:  # that release's `activate` does not read the plan log
         await peer.open(COMMAND, STREAM)
         await peer.publish(COMMAND, STREAM, [encode(FirstReleaseRetired(CONFIG, why))], repeatable=True)
     await writer.claim(peer)

@@ -5,7 +5,6 @@ token is applied here, before the token is planned.
 """
 
 from exchange.records.trading.entities import Token
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
 from ordinal.config.entity_checks import list_names
 
@@ -15,7 +14,7 @@ def shares_by_default(state: VenueState, name: str, role: object) -> bool:
 
     No other token shares by default, because it could then read the references of those that move funds.
     """
-    if role not in SUBMITTER_ROLES or (state.rules < Rules.RELEASE_1_1 and not state.is_new):
+    if role not in SUBMITTER_ROLES or (not state.rules.has_submission_options and not state.is_new):
         return False
     old = state.tokens.get(name)
     return old is None or old.token.role not in SUBMITTER_ROLES or old.token.shared_references

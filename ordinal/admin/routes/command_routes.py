@@ -328,8 +328,8 @@ async def reset_participant_budgets(context: Context, parameters: ByName, body: 
         find_participant(state, name)
         if not context.venue.has_ledger or not context.venue.symbol_partitions:
             raise UsageError("the venue has no credit budgets, which need a market and a ledger")
-        if state.rules < Rules.RELEASE_1_1:
-            raise ApiError("conflict", f"reset-budgets: {Rules.RELEASE_1_1.requirement}")
+        if not state.rules.suspends_budgets:
+            raise ApiError("conflict", f"reset-budgets: {Rules.suspends_budgets.requirement}")
         locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
     return Result(f"budgets of {name} reset: {', '.join(locations)}")
 

@@ -41,7 +41,7 @@ _NEW_NAMES = {
 
 
 async def convert_batch(
-    batch: Sequence[api.Submission], token: Token, scales: Scales, rules: int
+    batch: Sequence[api.Submission], token: Token, scales: Scales, rules: Rules
 ) -> list[records.Submission]:
     """Return one record per submission. Raise ApiError, with the index, for the first invalid or forbidden one."""
     converted: list[records.Submission] = []
@@ -91,18 +91,18 @@ async def convert_batch(
 
 
 def _convert_options(
-    token: Token, rules: int, created_at: datetime | None, has_more: bool
+    token: Token, rules: Rules, created_at: datetime | None, has_more: bool
 ) -> records.SubmissionOptions | None:
     """Return the options of a submission, or None if it needs none."""
     if created_at is None and not token.shared_references:
         return None
-    if rules < Rules.RELEASE_1_1:
+    if not rules.has_submission_options:
         if token.shared_references:
-            raise ApiError("not_ready", f"shared_references: {Rules.RELEASE_1_1.requirement}")
+            raise ApiError("not_ready", f"shared_references: {Rules.has_submission_options.requirement}")
         # The clients always send the time. If it is recent, they are as safe without it as they were with release 1.0.
         if created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S):
             return None
-        raise ApiError("upgrade_incomplete", f"created_at: {Rules.RELEASE_1_1.requirement}")
+        raise ApiError("upgrade_incomplete", f"created_at: {Rules.has_submission_options.requirement}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
     nanoseconds = to_nanoseconds(created_at)

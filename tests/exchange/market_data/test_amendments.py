@@ -283,7 +283,7 @@ def test_summary_equals_that_of_the_trades_that_stand(
                 standing = [trade for trade in trades if trade.quantity and trade.record.symbol == symbol]
                 assert_summarizes(venue.summary(symbol), standing, venue.now // DAY_NS)
                 if symbol == "ALFA":
-                    last_price = venue.matcher.instruments[symbol].last_trade_price
+                    last_price = venue.matcher.instruments[symbol].reference.last_trade_price
                     assert last_price == (100 * standing[-1].price if standing else None)
 
 

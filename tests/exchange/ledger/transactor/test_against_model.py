@@ -75,7 +75,7 @@ def test_transactor_agrees_with_the_model(program: list[tuple[Operation, str, st
 
 def check_read_side(partition: ClearingPartition) -> None:
     """The transactions alone give the snapshot's state, and their back pointers skip nothing."""
-    state, heads = LedgerState(rules=LATEST_RULES), {}
+    state, heads = LedgerState(rules_number=LATEST_RULES), {}
     for transaction in partition.transactions:
         assert all(entry.previous == heads.get(entry.account, 0) for entry in transaction.entries)
         heads |= {entry.account: transaction.id for entry in transaction.entries}
