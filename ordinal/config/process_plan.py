@@ -247,7 +247,7 @@ def _market_data_permissions(venue: Venue) -> list[_Permission]:
 def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permission]:
     """Return the permissions that a role needs."""
     if role.kind == "gateway":
-        # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
+        # No access to the tape: gateways get durable results from the user partitions (architecture, rule 3).
         control_streams = (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM)
         orders = [
             (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions
@@ -257,8 +257,8 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             controls = [(name, control_streams, ()) for name in venue.symbol_partitions]
             return [*controls, journal, *_market_data_permissions(venue)]
         reports = [(name, ("*",), ()) for name in venue.user_partitions]
-        has_brake = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
-        progress = [_LEDGER_PROGRESS] if has_brake else []
+        has_backpressure = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
+        progress = [_LEDGER_PROGRESS] if has_backpressure else []
         return [*orders, *reports, *progress, journal, *_market_data_permissions(venue)]
     if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
         return [(name, ("*",), ()) for name in venue.partitions]
