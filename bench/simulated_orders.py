@@ -136,7 +136,8 @@ class _Program:
         received = Counter(dict(report)[b"150"] for report in reports)
         if world.crashes or received != {exec_type: count * rounds for exec_type, count in _EXEC_TYPES.items()}:
             raise SystemExit(f"wrong reports after {rounds} rounds: {received}, {world.escaped or world.crashes}")
-        records = self._venue.durable["clearing"].values()
+        attributes = vars(self._venue)  # the simulator of releases 1.x calls the durable records `settled`
+        records = attributes["durable" if "durable" in attributes else "settled"]["clearing"].values()
         payloads = (payload for stream, _, _, payload in records if stream == "transactions")
         booked = sum(isinstance(decode_transaction(payload).operation, TradeExecuted) for payload in payloads)
         if 2 * booked != received[b"F"]:
