@@ -26,7 +26,7 @@ from exchange.streams.api import (
     retry_until_connected,
 )
 from exchange.streams.jetstream import client as client_module
-from exchange.streams.jetstream import tailer
+from exchange.streams.jetstream import filtered_tailer
 from exchange.streams.jetstream.client import JetStreamClient
 from exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from exchange.streams.jetstream.messages import Append, Claim, Skip
@@ -158,7 +158,15 @@ class Trial:
         for _ in range(count):
             state = self.server.fold.streams.get(stream, StreamFold())
             runs = [(LogTimeNs(7), [b"%d" % state.end])]
-            self.server.write(Append(PARTITION, stream, StreamPosition(state.end), state.fencing_token, None, runs))
+            append = Append(
+                PARTITION,
+                stream,
+                first=StreamPosition(state.end),
+                fencing_token=state.fencing_token,
+                tag=None,
+                runs=runs,
+            )
+            self.server.write(append)
 
     async def claim(self, client: JetStreamClient, stream: str, token: int = NEXT_TOKEN) -> Writer:
         self.writers.append(Writer(self.server, await client.claim(PARTITION, stream, token, preempts=True)))
@@ -415,7 +423,7 @@ def test_writer_of_too_many_streams_reads_the_whole_log(monkeypatch: pytest.Monk
         await asyncio.sleep(1)
         assert count_received(trial.server.connections[0]) == {"data.tape": 1}
 
-    monkeypatch.setattr(tailer, "MAX_FOLLOWED_STREAMS", 2)
+    monkeypatch.setattr(filtered_tailer, "MAX_FOLLOWED_STREAMS", 2)
     simulate(scenario)
 
 
@@ -480,7 +488,7 @@ def test_command_does_not_wait_for_a_long_log_that_has_no_index_entries(monkeypa
         assert len(reader.records) == 1
         assert count_received(trial.server.connections[0]) == {"data.tape": 100, "permanent.operator": 2}
 
-    monkeypatch.setattr(tailer, "_MAX_LAG_MESSAGES", 100)
+    monkeypatch.setattr(filtered_tailer, "_MAX_LAG_MESSAGES", 100)
     simulate(scenario)
 
 
@@ -492,7 +500,7 @@ def test_owner_that_has_missed_a_takeover_makes_nothing_more_durable(is_purged: 
         writer.stage(1)
         await writer.publication.wait_until_durable()
         connection.is_deaf = True
-        trial.server.write(Claim(PARTITION, "orders/A", 2, "other", "1"))
+        trial.server.write(Claim(PARTITION, stream="orders/A", fencing_token=2, process="other", instance="1"))
         trial.append("tape")
         if is_purged:  # the stream's next message then names no predecessor
             connection.is_deaf, connection.reason = False, "paused"
