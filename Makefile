@@ -97,12 +97,10 @@ COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outp
 		streams/test_merge.py streams/jetstream/test_agreement.py) \
 	$(addprefix tests/gateway/,fix drop_copy/test_encoder.py drop_copy/test_feed_state.py \
 		market_data/test_subscriber.py messages/test_execution_report.py order_entry/test_order_laws.py)
-test-long: $(INSTALLED_LONG) long-tools bytecode
+test-long: $(INSTALLED_LONG) system-packages chromium network-tools $(JSPUREFIX) bytecode
 	@$(MAKE) --no-print-directory --jobs 2 long-tests long-computations
 
-.PHONY: long-tools long-tests long-computations
-long-tools: system-packages chromium network-tools $(JSPUREFIX)
-
+.PHONY: long-tests long-computations
 # Most of these wait for processes, timers or disks, so three workers would leave the cores partly idle.
 long-tests:
 	$(LONG) $(PARALLEL) 4 $(addprefix --ignore ,$(ALONE) $(COMPUTING))

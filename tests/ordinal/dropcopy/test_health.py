@@ -137,7 +137,8 @@ def test_a_new_database_is_the_only_remedy_after_the_venue_lost_its_data():
 
 
 def test_a_restore_of_the_venue_asks_for_a_review_of_the_lost_fills():
-    (problem,) = assess(holes=(OpenHole(3, 10, "unrecoverable", NOW, "DATA_LOST: sym-1 lost positions"),)).problems
+    hole = OpenHole(id=3, position=10, kind="unrecoverable", detected_at=NOW, detail="DATA_LOST: sym-1 lost positions")
+    (problem,) = assess(holes=(hole,)).problems
     assert "lists the booked fills that the venue no longer has" in problem
 
 

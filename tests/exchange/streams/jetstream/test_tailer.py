@@ -33,7 +33,7 @@ async def pause_and_resume() -> None:
 
     async def append(payload: bytes) -> None:
         first = StreamPosition(server.fold.end_of("tape"))
-        server.write(Append(PARTITION, "tape", first, 0, None, [(LogTimeNs(7), [payload])]))
+        server.write(Append(PARTITION, "tape", first, fencing_token=0, tag=None, runs=[(LogTimeNs(7), [payload])]))
         await asyncio.sleep(2)
 
     assert (tailer.is_open, tailer.is_paused) == (False, False)
