@@ -48,7 +48,7 @@ OPENING = (
     OpenAccount("B"),
     Deposit("A", "USD", 100),
     Deposit("B", "USD", 100),
-    PlaceHold("g", "A", "B", "USD", 50, 2),
+    PlaceHold("g", source="A", target="B", asset="USD", amount=50, timeout_s=2),
 )
 
 
@@ -75,7 +75,7 @@ def test_transactor_agrees_with_the_model(program: list[tuple[Operation, str, st
 
 def check_read_side(partition: ClearingPartition) -> None:
     """The transactions alone give the snapshot's state, and their back pointers skip nothing."""
-    state, heads = LedgerState(rules=LATEST_RULES), {}
+    state, heads = LedgerState(rules_number=LATEST_RULES), {}
     for transaction in partition.transactions:
         assert all(entry.previous == heads.get(entry.account, 0) for entry in transaction.entries)
         heads |= {entry.account: transaction.id for entry in transaction.entries}
