@@ -1,8 +1,11 @@
-"""Turns the findings of the checks into health, and tells causes from their consequences (decision 282). Sans-I/O.
+"""Turns the findings of the checks into health, and separates root causes from consequences (decision 282). Sans-I/O.
 
-When one stage of the venue is held up, the checks of the stages that wait for it fail too. Health shows all checks, but
-only the causes get a series, and so an alert. There is one rule: a problem that another problem explains is a
-consequence, and passes its rank on to that problem. What nothing explains is a cause.
+When one stage of the venue is held up, the checks of the stages that wait for it fail too. For example, a sequencer's
+full disk also stops the matchers and the gateways. Health shows all failing checks, but the operator should get only
+one alert, for the disk. So only root causes get a metric series.
+
+A problem is a *consequence* if another problem explains it, and otherwise a *cause*. A cause is ranked as at least as
+urgent as each of its consequences.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +24,7 @@ ProblemKey = tuple[str, Code]
 
 
 class Stage(IntEnum):
-    """The parts of a venue that others wait for. Orders need all but the last two, in this order."""
+    """The parts of a venue that other parts wait for. An order needs the stages up to GATEWAYS, in this order."""
 
     STORAGE = auto()
     """The sequencers with their own disks, or a quorum of a cluster's nodes."""
@@ -68,7 +71,10 @@ _WAITS_FOR: Mapping[Code, tuple[Stage, ...]] = {
     Code.OVERLOADED: (*_MATCHING, Stage.CLEARING),
     Code.LEDGER_STALLED: (*_MATCHING, Stage.CLEARING),
 }
-"""The stages whose hold-up explains a problem, in their order. A code that is not here shows a fault of its own."""
+"""For each problem code, the stages that it waits for. If one of them is held up, the problem is a consequence.
+
+A code that is not listed is never explained by a held-up stage.
+"""
 _FOLLOWS_FROM: Mapping[Code, tuple[Code, ...]] = {
     Code.PROCESS_DOWN: (Code.DISK_STALLED,),
     Code.STUCK: (Code.AUDIT_MISMATCH,),
@@ -78,7 +84,7 @@ _FOLLOWS_FROM: Mapping[Code, tuple[Code, ...]] = {
     Code.NOT_SETTLING: (Code.DISK_STALLED,),
     Code.FOLLOWER_LAGGING: (Code.NODE_DOWN, Code.NODE_SLOW, Code.STORE_FAULT),
 }
-"""The more specific problems of the same subject that explain a problem."""
+"""For each problem code, the more specific codes that explain it if they are reported for the same subject."""
 _RANKS: Mapping[Code, Rank] = {
     Code.SAFE_MODE: Rank.REJECTS_ORDERS,
     Code.BUDGETS_SUSPENDED: Rank.REJECTS_ORDERS,
@@ -90,13 +96,16 @@ _RANKS: Mapping[Code, Rank] = {
     Code.DISK_LOW: Rank.WARNING,
     Code.CERTIFICATE_EXPIRING: Rank.WARNING,
 }
-"""The rank of a problem that does not fail health, if it is not FAULT."""
+"""The ranks of the problems that do not fail health. The default is FAULT."""
 _ESTABLISHED_S = 30.0
-"""Much longer than the time by which the checks can notice a consequence before its cause."""
+"""How long a cause must last to become established (see CauseHistory).
+
+The checks can notice a consequence shortly before its cause. This time is much longer than that gap.
+"""
 
 
 def select_keys(findings: Iterable[Finding], unmet: Condition | None = None) -> set[ProblemKey]:
-    """Return the problems of these findings, or only those that fail one of the conditions `unmet`."""
+    """Return the keys of the findings' problems. With `unmet`, only problems that break one of those conditions."""
     return {
         (problem.subject or finding.name, problem.code)
         for finding in findings
@@ -113,7 +122,7 @@ class Assessment(Struct, frozen=True):
     holdups: Mapping[Stage, AbstractSet[ProblemKey]]
     """The problems that hold up each stage."""
     stopping: AbstractSet[ProblemKey]
-    """The problems of the first stage that has stopped, of those that an order needs."""
+    """The problems that stop trading: those of the first stopped stage on the path of an order."""
     fatal: AbstractSet[ProblemKey]
     """The other problems that fail health."""
     state_differences: tuple[StateDifference, ...]
@@ -126,7 +135,8 @@ class Assessment(Struct, frozen=True):
     def summarize(self, established: AbstractSet[tuple[str, str]] = frozenset()) -> Health:
         """Return the health, with the most urgent cause first. It has at least one cause unless it is `ok`.
 
-        The `established` causes are older than any new hold-up, which therefore does not explain them.
+        The `established` causes have lasted for a while. A stage that was held up later cannot explain them, so they
+        stay causes.
         """
         reasons: dict[ProblemKey, str] = {}
         for finding in self.findings:
@@ -157,7 +167,7 @@ class Assessment(Struct, frozen=True):
     def _trace(
         self, key: ProblemKey, found: AbstractSet[ProblemKey], established: AbstractSet[tuple[str, str]]
     ) -> set[ProblemKey]:
-        """Return the causes of a problem, which is its own cause if nothing explains it."""
+        """Return the root causes of a problem. A problem that nothing explains is its own root cause."""
         subject, code = key
         explanations = {(subject, other) for other in _FOLLOWS_FROM.get(code, ())} & found
         if not explanations and key not in established:
@@ -165,11 +175,11 @@ class Assessment(Struct, frozen=True):
         return {root for other in explanations for root in self._trace(other, found, established)} or {key}
 
     def _find_holdup(self, key: ProblemKey) -> AbstractSet[ProblemKey]:
-        """Return the problems of the first stage that is held up, and that this problem waits for."""
+        """Of the stages that this problem waits for, find the first that is held up, and return its problems."""
         _, code = key
         for stage in Stage:
             holdup = self.holdups.get(stage, frozenset())
-            if key in holdup:  # it holds up this stage itself, so only an earlier one could have explained it
+            if key in holdup:  # the problem is part of this hold-up, so no later stage can explain it
                 break
             if holdup and stage in _WAITS_FOR.get(code, ()):
                 return holdup
@@ -177,14 +187,18 @@ class Assessment(Struct, frozen=True):
 
 
 class CauseHistory:
-    """Knows which causes have lasted. They stay causes, so that a later outage hides no earlier fault."""
+    """Tracks which causes are *established*, which means that they have lasted for `_ESTABLISHED_S`.
+
+    An established cause is never reclassified as the consequence of a held-up stage. Otherwise a new outage would clear
+    the alert of an older, unrelated fault.
+    """
 
     def __init__(self) -> None:
         self._since: dict[tuple[str, str], MonotonicSeconds] = {}
         self.established: AbstractSet[tuple[str, str]] = frozenset()
-        """The check and the code of each."""
+        """The check name and the code of each established cause."""
 
     def observe(self, health: Health, now: MonotonicSeconds) -> None:
-        """Take one round's result."""
+        """Update the established causes from the result of one round of checks."""
         self._since = {(it.check, it.code): self._since.get((it.check, it.code), now) for it in health.causes}
         self.established = {key for key, since in self._since.items() if now - since >= _ESTABLISHED_S}

@@ -1,4 +1,4 @@
-"""Warns of the limits that only fill up, while the operator still has time to plan a restart."""
+"""Warns when memory or a fixed limit is nearly used up, while the operator still has time to plan a restart."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -11,13 +11,19 @@ from ordinal.config.stream_capacity import describe_remedy
 
 WARNING_PERCENT = 90
 MEMORY_WARNING_PERCENT = 75
-"""Checkpoints and queries need the rest for their child processes."""
+"""The share of the host's memory at which to warn.
+
+It is low, because the child processes of checkpoints and queries need the rest.
+"""
 
 
 def check_capacity(
     ledgers: Sequence[LedgerStatus], limits: LedgerLimits, streams: Mapping[str, int]
 ) -> Iterator[Finding]:
-    """Yield the check `capacity` if a limit is nearly reached. `streams` has what members can need, by partition."""
+    """Yield the check `capacity` if a limit is nearly reached.
+
+    `streams` gives, for each partition, the number of streams that the participants and sessions can need.
+    """
     usage = [
         (f"member_streams of partition {partition}", used, MEMBER_STREAMS, describe_remedy(partition))
         for partition, used in streams.items()
@@ -39,7 +45,7 @@ def check_capacity(
 
 
 def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator[Finding]:
-    """Yield the check `memory` if the processes of one host, given by name, use most of its memory."""
+    """Yield the check `memory` if the processes use most of the host's memory. `resident_bytes` is by process."""
     used_bytes = sum(resident_bytes.values())
     if 100 * used_bytes >= MEMORY_WARNING_PERCENT * host_bytes:
         largest = max(resident_bytes, key=resident_bytes.__getitem__)

@@ -1,7 +1,7 @@
-"""Keeps the error of a start that has failed, so that `ordinal status` can show it (decision 283).
+"""Saves the error of a failed start, so that `ordinal status` can show it (decision 283).
 
-The error goes to the run directory, if that exists and takes it. The start may have failed because the data directory
-is missing, full or read-only, so a spare file on another file system takes it otherwise.
+The error is normally written to the run directory. But the start may have failed because the data directory is missing,
+full or read-only. The error is then written to a *spare file* on another file system.
 """
 
 import fcntl
@@ -32,7 +32,7 @@ _MAX_BYTES = 1 << 20
 
 
 class FailedStart(msgspec.Struct, frozen=True):
-    """The error with which the last start has ended. `node` is None unless it was that of a cluster's node."""
+    """The error that ended the last start. `node` is the cluster node that was being started, if any."""
 
     time: UtcNs
     node: str | None
@@ -42,7 +42,10 @@ class FailedStart(msgspec.Struct, frozen=True):
 
 @contextmanager
 def record_failed_start(config: Path, data: Path | None, node: str | None = None) -> Iterator[None]:
-    """Keep any error that ends a start, or forget an earlier one if there is none. The parameters are the start's."""
+    """Save the error if the enclosed start fails, and delete any saved error if it succeeds.
+
+    `config`, `data` and `node` are the arguments of the start command.
+    """
     try:
         yield
     except Exception as error:
@@ -67,7 +70,7 @@ def list_failed_starts(config: Path, data: Path | None) -> list[FailedStart]:
     """Return the failed start in a venue's data directory, and those in its nodes' subdirectories. Never raises."""
     try:
         data_dir = data or default_data_dir(config)
-    except CommandError:  # the start has had the same error
+    except CommandError:  # the start failed with this error too, and so could not save it
         return []
     users = {os.geteuid(), *_list_owners([config, data_dir, *data_dir.absolute().parents])}
     found = [_load(data_dir, users)]
@@ -85,20 +88,23 @@ def _locate_data_dir(config: Path, data: Path | None, node: str | None) -> Path:
 
 
 def _locate_spare(data_dir: Path, user: int) -> Path:
-    """Return a user's spare file. Each has its own, so that a start as the wrong user blocks nothing."""
+    """Return the path of a user's spare file. It is per user, so a start by the wrong user blocks nobody else."""
     digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()[:16]
     return pending_commands.SPARE_DIRECTORY / f"ordinal-{digest}-{_NAME}-{user}"
 
 
 def _save(config: Path, data_dir: Path, failure: FailedStart) -> None:
-    """Store an error, unless the venue runs, so that this was only a second start by mistake. Raises OSError."""
+    """Save a start's error. Raises OSError.
+
+    Nothing is saved if the venue is running, because the failed start was then only an accidental second one.
+    """
     if _is_in_use(data_dir):
         return
     text = msgspec.json.encode(failure).decode()
     with suppress(OSError):
         # Nothing is created here, because a directory without `run` may be the mount point of a missing disk.
         is_own = run_dir(data_dir).lstat().st_uid == os.geteuid()
-        # Another venue's config must change nothing in the directory.
+        # Do not write to a data directory that belongs to another venue than the config.
         if is_own and read_stored_id(data_dir) in ("", read_venue_key(config, "id")):
             write_private_file(run_dir(data_dir) / _NAME, text)
             return
@@ -115,7 +121,7 @@ def _is_in_use(data_dir: Path) -> bool:
 
 
 def _list_owners(paths: Iterable[Path]) -> Iterator[int]:
-    """Yield the users who could also change the venue's config or replace its data, and so are trusted."""
+    """Yield the owners of `paths`. Their spare files are trusted, as they could also replace the config or data."""
     for path in paths:
         with suppress(OSError):
             yield path.stat().st_uid
@@ -126,7 +132,8 @@ def _load(data_dir: Path, users: set[int]) -> FailedStart | None:
     last_start = 0
     with suppress(OSError):
         last_start = deployment_path(data_dir).stat().st_mtime_ns
-    # A start cannot remove another user's spare file. If it has written to the run directory since, that file is old.
+    # A successful start cannot remove another user's spare file. So ignore any spare file that is older than the
+    # deployment file, which each start writes.
     spares = (_read(_locate_spare(data_dir, user), user) for user in users)
     found = [it for it in spares if it is not None and it.time >= last_start]
     found += filter(None, [_read(run_dir(data_dir) / _NAME)])
@@ -134,7 +141,7 @@ def _load(data_dir: Path, users: set[int]) -> FailedStart | None:
 
 
 def _read(path: Path, owner: int | None = None) -> FailedStart | None:
-    """Return None if a file is missing or invalid, or has another owner, as a forged spare file has."""
+    """Read a saved error. Return None if the file is missing or invalid, or may be forged: not owned by `owner`."""
     with (
         suppress(OSError, ValueError),
         os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file,

@@ -1,10 +1,13 @@
 """Health checks. Connected, caught up and current are evaluated separately (architecture, rule 12). Sans-I/O.
 
-The input is the status of each process; the output is one check per partition, decoder replica and gateway. A reply to
-a poll shows only that a process is up, so checks are based on positions: whether a reader has reached a recent position
-of its source, and whether it keeps advancing, as it must with every clock tick.
+The input is the status of each process. The output is one check per partition, decoder replica and gateway.
 
-Both replicas take cuts at the same positions, so different digests at one position mean that one replica is wrong.
+A reply to a poll shows only that a process is up, not that it works. So the checks are based on positions. A reader is
+*caught up* if it has reached a recent position of its source. It is *current* if its position keeps advancing, as it
+must with every clock tick.
+
+The states of a decoder's two replicas are compared too. Both take checkpoints at the same positions, so different
+digests at one position mean that one replica is wrong.
 """
 
 import math
@@ -68,7 +71,7 @@ from ordinal.monitor.market_state import list_blocked_by_band
 CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""
 _ELECTION_S = 15.0
-"""A partition that has had no leader for longer than this is not just holding an election."""
+"""The longest that a leader election should take. After that, the partition's last leader is named as a suspect."""
 _LOST_SERVER = (Code.NODE_DOWN, Code.STORE_FAULT)
 _MISMATCHES = (Code.REPLICAS_DIFFER, Code.AUDIT_MISMATCH)
 _Pairs = Mapping[tuple[str, str | None], Sequence[Finding]]
@@ -76,7 +79,10 @@ _Pairs = Mapping[tuple[str, str | None], Sequence[Finding]]
 
 
 class ReplicaStates:
-    """Keeps each replica's latest digests, even while it is down, and the first difference found."""
+    """Compares the state digests of the two replicas of each decoder, and keeps the first difference.
+
+    A replica's latest digests are kept even while it is down.
+    """
 
     def __init__(self) -> None:
         self._reported: dict[tuple[str, str | None], dict[str | None, tuple[str, Mapping[int, str]]]] = {}
@@ -108,7 +114,10 @@ class ReplicaStates:
 
 
 _OVERLOADED_MS = 10_000
-"""A wait for a turn that is longer than a short rush causes, and well below the default of `stale_after_s`."""
+"""How long an order must have waited in a gateway's input for the gateway to count as overloaded.
+
+It is longer than the wait in a short burst, and well below the default of `stale_after_s`.
+"""
 
 
 class _PositionTracker:
@@ -151,13 +160,13 @@ class HealthEvaluator:
         self._log_free_bytes = config.limits.select(StreamLimits).log_free_bytes
         self._host_memory_bytes = read_host_memory_bytes()
         self.member_streams: Mapping[str, int] = {}
-        """The streams that participants and sessions can need, by partition. The monitor sets it."""
+        """By partition, the number of streams that the participants and sessions can need. The monitor sets it."""
         self.rules = FIRST_RULES
         """The rules that the venue follows. The monitor sets them."""
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._behind_since: dict[str, dict[str, float]] = {}
-        """By partition and NATS server, the time since which a follower has not caught up."""
+        """By partition and follower (a NATS server), the time at which the follower fell behind."""
         self._leaders: dict[str, str] = {}
         """The last known leader of each partition."""
         self._servers: set[str] = set()
@@ -166,7 +175,7 @@ class HealthEvaluator:
         self._config = config
         self._homes = {home.name: home.sequencer for home in config.partitions}
         self._without_ticks = dict.fromkeys(select_by_ticks(self._homes, Ticks.NONE), math.inf)
-        """By partition, the time until which it need not advance."""
+        """By partition that gets no clock ticks: the time until which a lack of progress is not a problem."""
         self._optional = {AUDITOR, *(spec.kind for spec in DECODERS if not spec.required)}
         self._has_market = bool(PartitionKind.SYMBOL.select(self._homes))
         self._clearing_kinds = {spec.kind for spec in DECODERS if spec.output_patterns(CLEARING)}
@@ -214,7 +223,7 @@ class HealthEvaluator:
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
         statuses = select_statuses(polled, GatewayStatus)
-        # A gateway that does not answer may be one that takes orders.
+        # If a gateway does not answer, its ports are unknown, so assume that it serves order entry.
         order_entry = {
             name: it for name, it in gateways.items() if name not in statuses or _takes_orders(statuses[name])
         }
@@ -236,7 +245,8 @@ class HealthEvaluator:
             Stage.MARKET_DATA: _find_pair_holdup(_select_pairs(pairs, [market_data.DECODER]), Condition.ALL),
             Stage.CLEARING: _find_pair_holdup(_select_pairs(pairs, self._clearing_kinds), Condition.ALL),
         }
-        # Only the first stage counts. In the later ones, a lost standby would seem to be part of the outage.
+        # Only the first stopped stage is ranked as stopping trading. The later stages stop as a result. Including them
+        # would make an unrelated problem there, such as a lost standby, look like part of the outage.
         stopping = (
             _select_log_problems(needed.values())
             or _find_pair_holdup(needed_pairs, Condition.ALIVE)
@@ -251,7 +261,7 @@ class HealthEvaluator:
         return Assessment(checks, is_failed, holdups, stopping, fatal, states)
 
     def _select_needed(self, partitions: Mapping[str, Finding]) -> dict[str, Finding]:
-        """Return the partitions that an order needs. Without clearing, the ledger catches up from the tape later."""
+        """Return the partitions that an order needs. Clearing is not one: the ledger can catch up from the tape."""
         return {name: check for name, check in partitions.items() if name != CLEARING or not self._has_market}
 
     def _find_storage_holdup(
@@ -261,7 +271,7 @@ class HealthEvaluator:
         checks: Iterable[Finding],
         now: MonotonicSeconds,
     ) -> set[ProblemKey]:
-        """Return the problems of the sequencers that store nothing, or of the nodes that cost a cluster its quorum."""
+        """Return the problems of the sequencers that cannot store records, or of the nodes whose loss ends a quorum."""
         if not select_engine(self._config).is_clustered:
             return _select_log_problems(
                 check
@@ -284,7 +294,7 @@ class HealthEvaluator:
         return lost if 2 * len(lost_nodes) >= len(servers) else set()
 
     def _find_committer_holdup(self, committers: Mapping[str, Finding]) -> set[ProblemKey]:
-        """Return the problems of the extra committers of each sequencer that has too few of them for durability."""
+        """Return the committers' problems, for each sequencer with too few healthy committers for durability."""
         holdup = set()
         for sequencer in self._config.sequencers:
             own = [check for name, check in committers.items() if self._committers[name] == sequencer]
@@ -346,9 +356,10 @@ class HealthEvaluator:
         committers: Mapping[str, Finding],
         now: MonotonicSeconds,
     ) -> Iterator[Finding]:
-        """Name the disk of each sequencer or committer that makes no progress, and is blocked on that disk."""
+        """Yield a finding for each stalled disk: its sequencer or committer makes no progress, and is in disk I/O."""
         directories = {name: self._config.committers[name].directory for name, it in committers.items() if not it.alive}
-        # A sequencer that lacks input, or that waits for another committer, may be seen in a normal sync.
+        # A poll can catch a sequencer in a normal fsync. So suspect its disk only if it is unreachable or has stopped
+        # syncing, and not if it merely lacks input or waits for another committer.
         blocked = (
             name
             for name, it in partitions.items()
@@ -363,7 +374,7 @@ class HealthEvaluator:
                 yield Finding(f"{name} disk", (Problem(Code.DISK_STALLED, text, subject=name),))
 
     def _check_ticks(self, partition: str, now: MonotonicSeconds) -> list[Problem]:
-        """Return the problem of a partition that should advance and does not."""
+        """Return a problem if a partition has stopped advancing although it should get clock ticks."""
         tracker = self._tracker(partition)
         if now <= self._without_ticks.get(partition, -math.inf) or not tracker.stale(now):
             return []
@@ -399,7 +410,8 @@ class HealthEvaluator:
 
     def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Finding]:
         """Check the supervisor of one host, or the supervisor and the indexer of each node of a cluster."""
-        # On one host, processes can also run without a supervisor, so only one that has begun to hang is a problem.
+        # On one host, processes can also run without a supervisor. So a silent supervisor is a problem only if it has
+        # answered before and has not exited.
         own = polled.get(NODE, NOT_POLLED)
         if own.answered_at is not None and own.status is None and not own.is_stopped:
             text = f"`ordinal run` {own.reason}, so it restarts no process; resume it, or restart the venue"
@@ -448,7 +460,7 @@ class HealthEvaluator:
         elif link is None or not link.connected:
             unknown = f"{sequencer} does not report this committer"
             text = unknown if link is None else f"not connected to {sequencer}: {link.reason}"
-            # Without an answer from its sequencer, nothing is known against the committer.
+            # If the sequencer does not answer, there is no evidence that the committer is at fault.
             code = Code.DISCONNECTED if status is None else Code.COMMITTER_FAILING
             problems = [Problem(code, text, Condition.ALL, process)]
         else:
@@ -459,7 +471,8 @@ class HealthEvaluator:
             problems = [replace(problem, code=Code.COMMITTER_FAILING) for problem in progress]
         own = find_part(polled[process].status, CommitterStatus)
         if own is not None and own.follower.free_bytes < self._log_free_bytes:
-            # A committer disconnects after a failed write. One that is only behind may be waiting for its sequencer.
+            # A committer disconnects after a failed write, so a lost connection means that the disk is full. A
+            # committer that is only behind may just be waiting for its sequencer.
             has_failed = status is not None and (link is None or not link.connected)
             code, state = (Code.DISK_FULL, "full") if has_failed else (Code.DISK_LOW, "nearly full")
             text = f"the disk is {state}: {own.follower.free_bytes} bytes free"
@@ -542,7 +555,7 @@ class HealthEvaluator:
 
 
 def _lack(process: str, text: str) -> Problem:
-    """Return the problem of a process that responds, but does not run a role that the monitor's config gives it."""
+    """Return the problem of a process that responds, but is not running one of its configured roles."""
     return Problem(Code.SERVICE_FAILED, text, Condition.ALL, process)
 
 
@@ -560,7 +573,7 @@ def _check_access(servers: Mapping[str, Finding], certificates: Mapping[str, Fin
 
 
 def _select_log_problems(partitions: Iterable[Finding]) -> set[ProblemKey]:
-    """Return the problems that keep these partitions from storing records. A lack of input is not one."""
+    """Return the problems that keep these partitions from storing records. Missing clock ticks do not count."""
     stopped = select_keys(partitions, Condition.ALIVE)
     return {(subject, code) for subject, code in stopped if code is not Code.NO_CLOCK_TICKS}
 
@@ -598,7 +611,7 @@ def _check_progress(
 
 
 def _list_port_problems(status: GatewayStatus) -> Iterator[Problem]:
-    """Yield what keeps a running gateway from serving its clients well."""
+    """Yield the problems of a running gateway that affect its clients."""
     for partition in status.stalled_partitions:
         yield Problem(Code.ORDERS_STALLED, f"{partition} is stalled: orders are rejected")
     for partition in status.stale_market_data:
@@ -626,7 +639,7 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Finding | Non
 
 
 def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
-    """Yield a failing check for each process that no longer looks for damage in its log."""
+    """Yield a failing check for each process whose scrub, the background scan of its log for damage, has stopped."""
     for process, result in polled.items():
         logs = (find_part(result.status, SequencerStatus), find_part(result.status, CommitterStatus))
         if failure := _join_reasons(log.scrub_failure for log in logs if log is not None):
@@ -692,13 +705,17 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Finding | None:
 
 
 def _check_bands(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
-    """Yield a check if a price band keeps several participants from trading. One alone must not affect health."""
+    """Yield a check if a price band blocks several participants from trading.
+
+    One participant's mispriced orders must not be able to affect the venue's health.
+    """
     blocked = list_blocked_by_band(list_statuses(polled, DecoderHostStatus))
     if symbols := [symbol for symbol, participants in blocked.items() if participants > 1]:
         others = f" and {len(symbols) - 1} more" if len(symbols) > 1 else ""
         problem = f"nothing trades in {symbols[0]}{others}, because the price band rejects most orders"
         symbol = shlex.quote(symbols[0])
-        commands = (  # without the halt and the auction, the first order would take the quotes at the old price
+        # Without the halt and the auction, the first order would trade against the quotes at the old price.
+        commands = (
             format_command("admin", f"instrument halt {symbol}"),
             format_command("admin", f"instrument change {symbol} --set reference_price=PRICE"),
             format_command("admin", f"phase reopening-auction {symbol} --for 60"),
@@ -709,9 +726,10 @@ def _check_bands(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
 
 
 def _check_certificates(polled: Mapping[str, PollResult], nodes: Mapping[str, str]) -> dict[str, Finding]:
-    """Return a finding for each process whose certificate needs attention. `nodes` has each one's node, in a cluster.
+    """Return a finding for each process whose certificate needs attention.
 
-    The processes of a host share the certificate's files, and so an alert.
+    In a cluster, `nodes` gives each process's node. The processes of a host use the same certificate files, so their
+    problems share a subject and raise only one alert.
     """
     findings = {}
     for process, result in polled.items():
@@ -741,7 +759,8 @@ def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: Parti
     leader = status.replication[partition.name].leader
     source = f"{partition.name}, whose leader is NATS server {leader}" if leader else partition.name
     if reason := read_clock(partition).explain():
-        # Stall detection compares the times of two partitions (decision 94).
+        # A gateway detects a stall by comparing the times of two partitions, so a wrong clock can look like a stall
+        # (decision 94).
         return f"{source}: gateways may reject new orders as in a stall, because {reason}"
     if (behind_ns := partition.system_time - status.now) > TOLERANCE_NS:
         problem = f"the system clock of the host of {indexer} is {behind_ns // SECOND_NS} s behind the latest timestamp"

@@ -1,4 +1,4 @@
-"""Adds the idle sessions that the status of a large gateway leaves out, for the lists that show every session."""
+"""Completes a gateway's list of sessions. In a large venue, a gateway's status omits the idle ones."""
 
 from collections.abc import Iterable
 
@@ -7,7 +7,7 @@ from exchange.telemetry.status import GatewayStatus, SessionStatus
 
 
 def list_all_sessions(gateway: GatewayStatus, sessions: Iterable[Session]) -> list[SessionStatus]:
-    """Return the rows of a gateway's status, followed by one for each of the venue's `sessions` that it leaves out."""
+    """Return the session rows of a gateway's status, plus an idle row for each of `sessions` that it omits."""
     if not gateway.unlisted_sessions:
         return gateway.sessions
     listed = {row.name for row in gateway.sessions}
@@ -16,7 +16,8 @@ def list_all_sessions(gateway: GatewayStatus, sessions: Iterable[Session]) -> li
 
 
 def _describe_idle(gateway: str, session: Session) -> SessionStatus:
-    # A FIX client's session is left out only if it was never used. That of a token may have any numbers.
+    # A FIX client's session is omitted only if it was never used, so its sequence numbers are 1. The session of a
+    # member API token may be omitted after use, so its numbers are unknown.
     number = 1 if find_token_name(session.comp_id) is None else None
     return SessionStatus(
         name=session.comp_id,

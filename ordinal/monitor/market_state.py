@@ -1,7 +1,7 @@
-"""Selects the matcher replica whose report of kill switches, halts and phases counts.
+"""Chooses which matcher replica to believe about kill switches, halts and phases.
 
-A replica that has stopped, or is still replaying, reports the state of an earlier time. It may have a kill switch that
-has long been lifted. Its report therefore counts only while no replica of its partition works.
+A replica that has stopped, or is still replaying, reports an old state. For example, it may show a kill switch that was
+lifted long ago. So its report is used only if no replica of its partition is working.
 """
 
 from collections.abc import Iterable
@@ -30,8 +30,8 @@ def select_markets(hosts: Iterable[DecoderHostStatus]) -> dict[str, MarketState]
 
 
 def list_blocked_by_band(hosts: Iterable[DecoderHostStatus]) -> dict[str, int]:
-    """Return the number of rejected participants for each instrument that its price band keeps from trading."""
-    # Any replica counts, because one that has just restarted has not seen the earlier rejects.
+    """Return the instruments in which the price band blocks trading, with the number of participants rejected."""
+    # Use the reports of all replicas, because a replica that has just restarted has not seen the earlier rejects.
     reports = (role.trading.blocked_by_band for host in hosts for role in host.decoders if role.trading is not None)
     return dict(sorted(item for report in reports for item in report.items()))  # keeps the highest count
 

@@ -1,8 +1,10 @@
 """Prometheus metrics from polled status. Labels come from config, reference data and code, never from traffic.
 
-A series must not read healthy when its subject is gone. So a process that does not answer has no series, rather than
-zeros or its last values, and health reports it. The exception is a fault that such a process had reported: its
-series stays, because the fault has not ended, and its alert must not clear.
+A series must not look healthy when its process is gone. So a process that does not answer has no series at all, rather
+than zeros or its last values. Health reports the missing process.
+
+Faults such as a kill switch are the exception. A fault does not end when the process that reported it goes down, so its
+series stays, and its alert does not clear.
 """
 
 from collections import Counter
@@ -64,9 +66,9 @@ _FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
 
 NAMED_INSTRUMENTS = 250
-"""The instruments that have series of their own. The rest share the series of OTHER_SYMBOLS."""
+"""The maximum number of instruments with series of their own. The rest share the label OTHER_SYMBOLS."""
 NAMED_SESSIONS = 500
-"""The sessions that have series."""
+"""The maximum number of sessions with series of their own."""
 OTHER_SYMBOLS = "(other)"
 
 Samples = Iterable[tuple[tuple[str, ...], float | None]]
@@ -74,11 +76,11 @@ Samples = Iterable[tuple[tuple[str, ...], float | None]]
 
 
 class _ReportedFaults:
-    """The faults of each partition, as last reported by a role that could know them."""
+    """The faults of each partition, as last reported by a working matcher or auditor."""
 
     def __init__(self) -> None:
         self.kill_switches: dict[str, Counter[str]] = {}
-        """The number that are active, by scope."""
+        """By partition, the number of active kill switches of each scope."""
         self.halted: dict[str, list[str]] = {}
         self.audit_mismatches: set[str] = set()
 
@@ -99,10 +101,13 @@ def _list_audited(hosts: Iterable[DecoderHostStatus]) -> set[str]:
 
 
 class _SymbolLabels:
-    """Names every instrument of a small venue, and in a large one those that are the first to get an order.
+    """Decides which instruments get a `symbol` label of their own, and which share the label OTHER_SYMBOLS.
 
-    A settled contract frees its place. No counter may fall, so a symbol that has been counted among the others stays
-    there, even if it is settled or a place becomes free.
+    There are NAMED_INSTRUMENTS labels. In a small venue, every instrument gets one. In a large venue, they go to the
+    first instruments that get an order. A settled contract gives its label up.
+
+    An instrument that has been counted under OTHER_SYMBOLS stays there, even if it is settled or a label becomes free.
+    Taking it out would make that counter decrease.
     """
 
     def __init__(self) -> None:
@@ -295,7 +300,7 @@ def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[st
 def _cluster_metrics(
     config: ProcessConfig, polled: Mapping[str, PollResult], decoders: Mapping[str, DecoderSpec]
 ) -> Iterator[Metric]:
-    """Export one indexer's view: every indexer sees the same records."""
+    """Yield the metrics of a cluster. One indexer's status is enough, because all indexers see the same records."""
     yield _gauge(
         "node_up",
         "1 for a node whose supervisor answered the last poll.",
@@ -318,7 +323,8 @@ def _cluster_metrics(
     if indexer is None:
         return
     yield from _partition_metrics([indexer])
-    if indexer.name == list_indexers(config)[0]:  # another indexer began to count at another time
+    # Each indexer counts from its own start, so switching to another indexer would make the counters jump.
+    if indexer.name == list_indexers(config)[0]:
         yield from _record_metrics([indexer], decoders)
     yield _counter(
         "replica_differences", _REPLICA_DIFFERENCES, ("sequencer",), [((JETSTREAM,), len(indexer.replica_differences))]
@@ -557,12 +563,18 @@ def _band_metric(hosts: Iterable[DecoderHostStatus]) -> Metric:
 
 
 def _list_statuses(markets: Mapping[str, Mapping[str, str]], symbols: _SymbolLabels) -> Samples:
-    """Yield every status of the named instruments. Of the others, some halted ones are named too, for the alert."""
+    """Yield one sample for each possible status of each instrument that has its own label.
+
+    The other instruments share OTHER_SYMBOLS. A limited number of halted ones are named anyway, so that the alert can
+    say which instrument is halted.
+    """
     spare_names = NAMED_INSTRUMENTS
     for partition, market in markets.items():
         phases: dict[str, set[str]] = {}
         for symbol, current in market.items():
-            if symbol in symbols.settled:  # a partition that it had left does not know that
+            # If the contract was moved, its former partition still lists it, and does not know that it has been
+            # settled.
+            if symbol in symbols.settled:
                 continue
             if symbol in symbols.named:
                 phases[symbol] = {current}
@@ -630,8 +642,8 @@ def _drop_copy_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric
 def _count_lag(row: SessionStatus, unread: UnreadReports | None) -> int | None:
     """Return the number of records by which a drop copy is behind, or None if that is unknown.
 
-    Records that were sent count only once their acknowledgement is overdue. Otherwise a healthy client would seem to
-    lag between two TestRequests.
+    A record that was sent counts as lag only once its acknowledgement is overdue. A client acknowledges by answering a
+    TestRequest, so a healthy client would otherwise seem to lag between two TestRequests.
     """
     if unread is None or (row.connected and unread.age_ms < OVERDUE_MS):
         return row.drop_copy_lag
@@ -683,7 +695,7 @@ def _rejected_logon_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[M
 
 
 def _select_sessions(gateways: Mapping[str, GatewayStatus]) -> list[tuple[tuple[str, str], SessionStatus]]:
-    """Return the sessions that get series, with their labels. Those that reject reports come first."""
+    """Return the sessions that get series, with their labels. Sessions whose clients reject reports have priority."""
     rows = [((name, session.name), session) for name, status in gateways.items() for session in status.sessions]
 
     def rank(row: tuple[object, SessionStatus]) -> tuple[bool, bool, bool]:
@@ -745,7 +757,7 @@ def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
 
 
 def _http_metrics(servers: Iterable[HttpServerStatus]) -> Iterator[Metric]:
-    """A ledger service and a monitor in one process share their series."""
+    """Yield the HTTP metrics by process. A ledger service and a monitor in the same process are added together."""
     counts: Counter[tuple[str, ...]] = Counter()
     wrong_tokens: Counter[tuple[str, ...]] = Counter()
     for server in servers:
@@ -759,7 +771,8 @@ def _http_metrics(servers: Iterable[HttpServerStatus]) -> Iterator[Metric]:
 def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
     label = ("process",)
     rows = [((name,), status) for name, status in ledgers.items()]
-    # Values that come from the view would fall and rise again while a restarted service catches up.
+    # Only a ready service exports the values of its view. While a restarted service rebuilds the view, they would drop
+    # and then rise again.
     ready = [(key, row) for key, row in rows if row.ready]
     yield _gauge(
         "ledger_index",

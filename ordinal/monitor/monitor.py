@@ -78,8 +78,9 @@ class HealthLog:
         self._quiet_until = now + _TRANSITION_S
 
     def observe(self, health: Health, in_transition: set[str], now: MonotonicSeconds) -> None:
-        """Take one round's result, and the names of the supervisors that are starting or stopping their processes."""
-        # Each result is logged one round late, because a stopped process can be polled before its supervisor.
+        """Log any change of health. `in_transition` names the supervisors that are starting or stopping processes."""
+        # Log each result one round late. A poll may find a process stopped before its supervisor has reported the
+        # orderly stop.
         previous, self._previous = self._previous, health
         if in_transition - self._in_transition:
             self._quiet_until = now + _TRANSITION_S
@@ -108,13 +109,16 @@ class Monitor:
         self._connect = connect
         self.certificate = Certificate(config.monitor.tls)
         self.tokens: Tokens | None = None
-        """None until the plan log has been read. They stay valid while it is unreachable."""
+        """The API tokens, or None until the plan log has been read. They stay valid if the log becomes unreachable."""
         self.entities = VenueState()
         self.steps_back = 0
-        """How often `venue_time` has decreased: the operator has set it back, or a partition has not reported it."""
+        """The number of times that `venue_time` has decreased.
+
+        It decreases when the operator sets it back, or when the partition with the latest time stops answering.
+        """
         self._observed_time: UtcNs = 0
         self.rules_reason: str | None = None
-        """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
+        """During an upgrade: why the venue has not switched to the latest rules yet. The operator service sets it."""
         self.describe_member_outage: Callable[[], str] = str
         """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
         self.describe_feed_failure: Callable[[], str] = str
@@ -145,7 +149,7 @@ class Monitor:
         self.trail = Trail(lambda: self.tokens, lambda: self.entities.token_hashes)
         self.wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
         self.wrong_codes = WrongTokens(config.limits.select(GatewayLimits).failed_logons, "join code")
-        """Apart from the tokens, so that mistyped join codes cannot delay an operator."""
+        """Counts wrong join codes. They are kept apart from wrong tokens, so that typos cannot delay an operator."""
         self._observer = PipelineObserver(config)
         self.pipeline = Pipeline(
             venue=config.venue,
@@ -171,7 +175,7 @@ class Monitor:
             group.create_task(self._follow_backups())
 
     async def _follow_backups(self) -> None:
-        while True:  # in a thread, because the monitor must report a stalled disk
+        while True:  # Read in a thread, so that a stalled disk cannot block the monitor, which must report it.
             self._collector.last_backup = await asyncio.to_thread(load_backup_time, Path(self.config.data_dir))
             await asyncio.sleep(_BACKUP_INTERVAL_S)
 
@@ -243,21 +247,21 @@ class Monitor:
         return not self.entities.is_new and self.entities.rules < LATEST_RULES
 
     def is_in_safe_mode(self) -> bool:
-        """Return whether the venue is in safe mode, or has yet to record a request for it."""
+        """Return whether the venue is in safe mode, or safe mode has been requested and is not in the log yet."""
         return self.entities.safe_mode is not None or has_request(self.config.data_dir)
 
     def are_payments_held(self) -> bool:
-        """Return whether the venue is in safe mode, or the matchers have last reported the venue's kill switch."""
+        """Return whether payouts are on hold, because of safe mode or of a venue-wide kill switch."""
         switches = list_active_switches(list_statuses(self.polled, DecoderHostStatus))
         return self.is_in_safe_mode() or any(it.scope == "venue" for it in switches)
 
     def is_plan_log_alive(self) -> bool:
-        """Return whether the partition of the plan log took records at the last poll."""
+        """Return whether the `command` partition, which holds the plan log, accepted records at the last poll."""
         return any(check.name == COMMAND and check.alive for check in self._assessment.findings)
 
     @property
     def health(self) -> Health:
-        """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
+        """The latest health. It is `failed` until the plan log has been read, as no token is accepted before then."""
         assessment, established = self._assessment, self._causes.established
         if self.tokens is None:
             return assessment.add(Finding("tokens", (_TOKENS_UNREAD,)), is_fatal=True).summarize(established)

@@ -44,7 +44,7 @@ def list_pending_commands(data_dir: Path) -> list[PendingRow]:
         return _build_rows(store.read())
     except OSError as error:
         lines = [f"{error.filename or store.path}: {system_reason_of(error)}"]
-        with suppress(OSError):  # a broken data directory is what the spare file is for
+        with suppress(OSError):  # The spare file exists for exactly this case, so it may still have commands.
             lines += (f"pending: {row}" for row in _build_rows(store.read_spare()))
         raise CheckFailedError(lines) from error
 

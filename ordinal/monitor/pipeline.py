@@ -50,7 +50,7 @@ Severity = Literal["info", "warning", "error"]
 StopReason = Literal["stalled", "clock_not_accepted", "kill_switch", "safe_mode"]
 
 _RATE_SAMPLES = 5
-"""Polls over which a rate is averaged."""
+"""The number of polls over which a rate is averaged."""
 _NO_ROLE = Role("")
 _STAGES = {PartitionKind.SYMBOL: "symbol", PartitionKind.USER: "user", PartitionKind.CLEARING: "clearing"}
 """The id of the stage that holds the partitions of each kind."""
@@ -75,7 +75,7 @@ class ProcessRow(Struct, frozen=True):
 
 
 class EventLog:
-    """Compares each round of polls with the previous one. `events` are newest first."""
+    """Derives events, such as exits and restarts, by comparing successive polls. `events` are newest first."""
 
     def __init__(self) -> None:
         self.events: deque[Event] = deque(maxlen=KEPT_EVENTS)
@@ -117,7 +117,7 @@ class EventLog:
     def _list_processes(
         self, polled: Mapping[str, PollResult], placement: Mapping[str, Sequence[str]]
     ) -> Iterator[ProcessRow]:
-        """`placement` has the configured processes of each supervisor."""
+        """Yield a row for each process. `placement` has the configured processes of each supervisor."""
         for supervisor, configured in placement.items():
             status = polled[supervisor].status
             if isinstance(status, NodeStatus):
@@ -129,7 +129,7 @@ class EventLog:
                     yield self._describe_unsupervised(name, polled.get(name, NOT_POLLED))
 
     def _describe_unsupervised(self, name: str, result: PollResult) -> ProcessRow:
-        """Detect a restart by a new start time."""
+        """Return the row of a process whose supervisor does not answer. A new start time counts as a restart."""
         restarts = self.processes[name].restarts if name in self.processes else 0
         if result.status is not None:
             if self._started.get(name, result.status.started) != result.status.started:
@@ -142,7 +142,7 @@ class EventLog:
 
 
 def _name_survivors(process: str, health: Health, roles: Mapping[str, tuple[str, ...]]) -> str:
-    """Name the processes that run a live replica of one of the roles of `process`."""
+    """Return a message suffix that names the processes whose replicas continue the work of `process`, or ""."""
     alive = {check.name for check in health.checks if check.alive}
     pairs = {(role.kind, role.partition) for role in map(Role.parse, roles.get(process, ())) if role.tag}
     survivors = [
@@ -201,7 +201,7 @@ class Pipeline(Struct, frozen=True, omit_defaults=True):
 
 
 class _Reader(NamedTuple):
-    """A replica, clock or auditor, with the name of its check, and its stage without components."""
+    """A replica, clock or auditor. `name` is that of its health check. `stage` has no components yet."""
 
     name: str
     process: str
@@ -210,7 +210,7 @@ class _Reader(NamedTuple):
 
 
 def _place_readers(config: ProcessConfig) -> Iterator[_Reader]:
-    """Put each reader in the stage `KIND:INPUT` of its own kind and that of its input partition."""
+    """Yield each reader with its stage. The stage's id is `KIND:INPUT`, such as `matcher:symbol`."""
     assert config.monitor is not None
     specs = decoder_specs(config.projections)
     for process, role in config.monitor.list_readers():
@@ -260,7 +260,10 @@ class PipelineObserver:
 def _find_stopped(
     config: ProcessConfig, polled: Mapping[str, PollResult], *, is_in_safe_mode: bool
 ) -> dict[str, StopReason]:
-    """Return why symbol partitions reject every new order. The reasons have the precedence of their rejects."""
+    """Return the symbol partitions that reject every new order, each with the reason.
+
+    If several reasons apply, choose the one that an order's reject would state.
+    """
     # A gateway notices a stall only through the user partitions that it reads. In a large cluster, it may read none.
     gateways = [
         it for it in list_statuses(polled, GatewayStatus) if "order_entry" in it.purposes and it.user_partitions
@@ -282,9 +285,11 @@ def _find_stopped(
 
 
 class _StageBuilder:
-    """Builds the stages of one round. `samples` has recent (wall time, count) pairs by component.
+    """Builds the stages for one round of polls.
 
-    The attribute `samples` continues only the series of this round, so that a session that has left is forgotten.
+    Rates are computed from recent (wall time, count) samples of each component. The argument `samples` has those of the
+    previous round. The attribute `samples` gets only the series that this round uses, so the series of a session that
+    has disconnected is dropped.
     """
 
     def __init__(
@@ -349,7 +354,7 @@ class _StageBuilder:
                 yield self._describe(home.name, home.sequencer, self._measure_rate(home.name, status, end), lag)
 
     def _describe_gateway(self, process: str, inbound: bool) -> Component:
-        """Count FIX messages by the sessions' sequence numbers, each of which may be reset separately."""
+        """Describe a gateway. Its message rate is summed per session, as each one's MsgSeqNum may be reset."""
         name = self._monitor.name_check(process, "gateway")
         status = find_part(self._polled[process].status, GatewayStatus)
         if status is None:

@@ -62,5 +62,5 @@ REMEDIES: Mapping[str, str] = {
 
 
 def find_remedy(code: str) -> str:
-    """Return the remedy for a code. A monitor of a later release may report one that this release does not know."""
+    """Return the remedy for a code. The code may be unknown, if the monitor runs a later release than this command."""
     return REMEDIES.get(code, f"see {_REFERENCE}")

@@ -1,4 +1,4 @@
-"""What an operator must review in safe mode: the tokens, the joining and the announced results that are in force."""
+"""What an operator must review in safe mode: valid tokens, whether members can join, and announced results."""
 
 from exchange.record_text import printable, time_text
 from exchange.records.trading.reference_data import PaymentHeld
@@ -10,24 +10,24 @@ CHECK = "safe mode"
 """The name of the health check."""
 
 _LISTED = 100
-"""The most tokens, and the most results, that a status has."""
+"""The maximum number of tokens, and of results, that a status lists."""
 _ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "onboarding", "trader", "viewer")
 
 
 def explain_check() -> str:
-    """Return the reason of the health check. It needs no token, so it names neither the operator nor the incident."""
+    """Return the reason of the health check. Health is public, so it names neither the operator nor the incident."""
     command = format_command("admin", "leave-safe-mode")
     return f"nothing trades or is paid (docs/venue/safe-mode.md) until the operator runs {command}"
 
 
 def list_announced_results(state: VenueState) -> list[AnnouncedResult]:
-    """Return the unpaid results that are due first."""
+    """Return the announced results that are still unpaid, earliest due first, up to `_LISTED` of them."""
     results = sorted(state.announced.values(), key=lambda result: result.settles_at)[:_LISTED]
     return [AnnouncedResult(it.symbol, it.price, it.settles_at, it.who, isinstance(it, PaymentHeld)) for it in results]
 
 
 def summarize_safe_mode(state: VenueState) -> SafeModeStatus | None:
-    """Return what is in force, or None if the venue is not in safe mode."""
+    """Return what the operator must review, or None if the venue is not in safe mode."""
     if state.safe_mode is None:
         return None
     tokens = sorted((record.token for record in state.tokens.values()), key=lambda it: _ROLES_BY_POWER.index(it.role))

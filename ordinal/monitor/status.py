@@ -82,7 +82,10 @@ class UnsupervisedProcess(Struct):
     name: str
     pid: int | None
     state: ProcessState | Literal["unknown"]
-    """Unknown if it hangs, or if its node does not answer: a node that is only cut off still runs its processes."""
+    """`unknown` if the process hangs, or if its node does not answer.
+
+    A silent node may only be cut off from the network, and still run its processes.
+    """
     roles: tuple[str, ...]
 
 
@@ -186,7 +189,7 @@ class VenueStatus(Struct):
     failed_starts: list[FailedStart] = []
     """The last start on this host, if it has failed. There can be one for each node."""
     blocked_by_band: list[str] = []
-    """The instruments that their price bands keep from trading."""
+    """The instruments in which the price band blocks trading."""
 
 
 class NodeSummary(Struct):
@@ -246,7 +249,8 @@ def _combine(
     rejected_reports = count_rejected_reports(sessions)
     monitors = list_statuses(polled, MonitorStatus)
     newest_monitor = max(monitors, key=lambda monitor: monitor.plan_log, default=None)
-    # The file serves a venue that is stopped, and the monitors a host that runs no node of a cluster.
+    # The local file has the time even if the venue is stopped. The monitors have it even if this host runs no node of
+    # the cluster.
     last_backup = max([load_backup_time(deployment.data_dir), *(monitor.last_backup for monitor in monitors)])
     return VenueStatus(
         last_backup=last_backup or None,
@@ -297,7 +301,7 @@ def _combine(
 
 
 def _name_release(host: HostStatus) -> str:
-    """Return a process's minor release. Each has its own rules (decision 273)."""
+    """Return a process's minor release, which follows from the latest rules that it knows (decision 273)."""
     return Rules(host.known_rules).release if host.known_rules <= LATEST_RULES else f"after {LATEST_RULES.release}"
 
 
@@ -311,7 +315,7 @@ def _list_sessions(config: ProcessConfig, gateways: Sequence[GatewayStatus]) -> 
 
 
 def _explain_silence(polled: Mapping[str, PollResult]) -> str:
-    """Return the reason for a venue of which no process has responded. One that is hung or cut off may still run."""
+    """Return the reason to show if no process has responded. A hung or unreachable venue may still be running."""
     is_stopped = all(result.is_stopped for result in polled.values())
     return "the venue is not running" if is_stopped else "no process responds"
 
@@ -323,7 +327,8 @@ def _list_installed_versions(deployment: Deployment) -> dict[str, str]:
 
 def _log(config: ProcessConfig, any_running: bool) -> History | None:
     if any_running and select_engine(config).is_clustered:
-        return None  # the indexers have no partitions while they wait for a quorum, and a read would wait too
+        # The indexers report no partitions, so they are waiting for a quorum. Reading the log would block too.
+        return None
     try:
         return read_log(config)
     except UnreachableError:
@@ -374,7 +379,10 @@ def _partitions_of_log(log: History | None) -> list[PartitionStatus]:
 
 
 def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health | UnknownHealth:
-    """Return the best result of the monitors: a cluster trades if any node does. One poll cannot show progress."""
+    """Return the best health that any monitor reports, because a cluster trades if any of its nodes does.
+
+    This command cannot evaluate health itself, because a single poll does not show whether positions advance.
+    """
     results = [monitor.health for monitor in select_statuses(polled, MonitorStatus).values()]
     if results:
         return min(results, key=lambda health: (OK, DEGRADED, FAILED).index(health.status))
@@ -432,7 +440,7 @@ def _list_cluster_tables(status: ClusterStatus) -> list[_Table]:
 
 
 def _select_session_rows(sessions: Sequence[SessionSummary]) -> Iterator[SessionSummary]:
-    """Yield each session's rows of the gateways that it is connected to, or else only one of its rows."""
+    """Yield a session's row for each gateway that it is connected to. A disconnected session gets a single row."""
     by_name: dict[str, list[SessionSummary]] = {}
     for row in sessions:
         by_name.setdefault(row.name, []).append(row)

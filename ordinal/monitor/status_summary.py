@@ -1,6 +1,6 @@
-"""The text of `ordinal status`: one screen with the health, its causes, what is in force, the processes and the backup.
+"""The text of `ordinal status`: one screen with health and its causes, active controls, processes and the last backup.
 
-Every list on that screen has a bound, so its size does not depend on the size of the venue. `--all` lifts the bounds.
+Every list on that screen is truncated, so the output has the same size in any venue. `--all` shows everything.
 """
 
 import math
@@ -26,7 +26,10 @@ from ordinal.monitor.status import (
 )
 
 _SCREEN_ROWS, _SCREEN_COLUMNS = 23, 80
-"""The smallest common terminal, without a row for the prompt. The output is the same on any other, and in a pipe."""
+"""The size of the summary: the smallest common terminal, minus a row for the prompt.
+
+The summary does not adapt to the actual terminal, and is the same in a pipe.
+"""
 _CAUSE_ROWS = 12
 _MAX_REASON_LENGTH = 640
 _MAX_ERROR_LINES = 4
@@ -115,7 +118,7 @@ def _summarize_causes(status: VenueStatus, rows: int) -> list[str]:
 
 
 def _describe_cause(cause: Cause, status: VenueStatus) -> Iterator[str]:
-    """Name a cause in the words of its alert, and add its reason and its remedy."""
+    """Yield the lines for a cause: its check and code as in the alert, its reason, and its remedy."""
     # A monitor of release 1.5 has reasons only in its checks.
     checks = (it for it in status.health.checks if it.name == cause.check or it.reason.startswith(f"{cause.check} "))
     reason = cause.reason or next((check.reason for check in checks if check.reason), "see --all")
@@ -155,7 +158,7 @@ def _describe_nodes(status: VenueStatus) -> list[str]:
 
 
 def _list_notices(status: VenueStatus, now: UtcNs) -> list[str]:
-    """Return a line for each kind of thing that needs attention or keeps orders out, but does not affect health."""
+    """Return one line per kind of notice. Notices, such as kill switches and halts, do not affect health."""
     safe_mode = [] if status.safe_mode is None else [f"entered by {status.safe_mode.who}: {status.safe_mode.why}"]
     # A switch has a row for each partition.
     switches = dict.fromkeys(
@@ -197,7 +200,10 @@ def _describe_rejected_reports(sessions: Sequence[SessionSummary]) -> Iterator[s
 
 
 def _summarize_processes(status: VenueStatus, rows: int) -> list[str]:
-    """Return a table of the processes. If they do not fit, or have all stopped, count them and list the exceptions."""
+    """Return a table of the processes.
+
+    If they do not fit, or have all stopped, return a count by state instead, and list only the unusual ones.
+    """
     processes = status.processes
     if not processes:
         return []

@@ -1,9 +1,13 @@
 """Merges the counts of a partition's matcher replicas into totals that count each order and trade once.
 
-A replica counts from the checkpoint that it restored, so its counts say nothing by themselves. But replicas that have
-reached the same end of the trade tape have seen the same events, so their counts rise equally from there on.
+A replica starts counting at the checkpoint that it restored, so the absolute counts of two replicas differ. But
+replicas at the same end of the trade tape have seen the same events, so their counts rise equally from there on.
 
-Counts in the matcher's snapshot would be exact, but each new metric would then need a new decoder version.
+The monitor therefore keeps an offset for each replica: the totals minus the replica's counts. For example, if the total
+is 500 orders when a restarted replica has counted 20, its offset is 480. When that replica later reports 30, the total
+is 510.
+
+Counters in the matcher's snapshot would be exact, but each new metric would then need a new decoder version.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,7 +21,10 @@ Counts = dict[tuple[str, str], Decimal | int]
 
 
 class _Replica(NamedTuple):
-    """`run` changes whenever the replica's counts start again: it is the process's start time and the rewinds."""
+    """One matcher replica's report.
+
+    `run` is the process's start time and the replica's number of rewinds. It changes whenever the counts start over.
+    """
 
     tag: str | None
     run: tuple[int, int]
@@ -38,7 +45,7 @@ class PartitionTotals:
         self._tape_end = -1
         """The end of the trade tape up to which `counts` is complete."""
         self._offsets: dict[str | None, tuple[tuple[int, int], Counts]] = {}
-        """By replica tag: its run, and the totals minus its counts."""
+        """By replica tag: the replica's `run`, and its offsets, which are the totals minus its own counts."""
 
     def observe(self, replicas: list[_Replica]) -> None:
         """Add what the replicas that answered a poll have counted since the last call."""
@@ -58,16 +65,17 @@ class PartitionTotals:
                     # Replicas can differ briefly after a new epoch, and a decrease would look like a counter reset.
                     self.counts[key] = max(self.counts.get(key, 0), offsets.get(key, 0) + value)
             else:
-                self._offsets.clear()  # no replica can tell what happened in between, so that is not counted
+                # No replica has a valid offset, so the events since the last poll are unknown and are not counted.
+                self._offsets.clear()
             self._align(replicas)
-        # rate() would miss the first event of a series that did not start at 0.
+        # Start the series of a new instrument at 0. Otherwise Prometheus's rate() would miss its first event.
         for symbol in [it for it in newest.trading.phases if it not in self.symbols]:
             self.symbols.add(symbol)
             for counter in ("orders", "trades", "volume"):
                 self.counts.setdefault((counter, symbol), 0)
 
     def _align(self, replicas: list[_Replica]) -> None:
-        """Relate the counts of the replicas that are exactly at the counted end of the tape to the totals."""
+        """Recompute the offsets of each replica that is exactly at `_tape_end`, where the totals are known."""
         for replica in replicas:
             if replica.trading.tape_end == self._tape_end:
                 offsets = dict(self.counts)
