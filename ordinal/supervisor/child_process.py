@@ -22,10 +22,11 @@ def command_line(module: str, config: Path) -> list[str]:
 
 
 def find_interpreter() -> str:
-    """Return the Python for a new child: this one, unless the link that started `ordinal` now leads elsewhere.
+    """Return the Python interpreter for a new child process. Normally this is the supervisor's own.
 
-    An upgrade installs into a second environment, and then moves that link. The result is free of it, so that a child
-    keeps its files at the next move.
+    An upgrade installs the new release into a second environment, and then points the `ordinal` symlink at it. If that
+    has happened, return the interpreter of the new environment. The returned path does not go through the symlink, so a
+    later upgrade does not change the files of a running child.
     """
     script = Path(os.path.realpath(_SCRIPT))
     python = script.with_name("python")
@@ -41,7 +42,8 @@ class ChildProcess:
         if command[0] == sys.executable:
             python = find_interpreter()
             command = [python if word == sys.executable else word for word in command]
-        # Importing aiohttp loads the system's CA certificates, 2 MiB. A venue trusts only the CAs in its config.
+        # SSL_CERT_FILE keeps aiohttp from loading the system's CA certificates, which take 2 MiB. A venue does not need
+        # them, because it trusts only the CAs in its config.
         environment = os.environ | {SUPERVISOR_PID: str(os.getpid()), "SSL_CERT_FILE": os.devnull}
         # With a separate process group, Ctrl-C reaches only the parent, which stops its children in order.
         stdout = subprocess.DEVNULL if discard_stdout else None
@@ -53,7 +55,8 @@ class ChildProcess:
     async def exited(self) -> int:
         """Wait for the process to exit. Return its exit code, or the negated number of the signal that killed it."""
         code = await wait_for_exit(self._process)
-        # A fork that was stopped in its first instant still has the process's ports and locks (decision 179).
+        # Kill any forks that the process has left. A fork that was suspended right after it was created still holds the
+        # process's ports and locks (decision 179).
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
         return code

@@ -1,7 +1,7 @@
-"""Refuses a config that does not fit the logs that a cluster has, before a NATS server runs with it (decision 274).
+"""Refuses a config that conflicts with a cluster's existing logs, before a NATS server runs with it (decision 274).
 
-A generation keeps the venue name, the replicas and the servers with which its logs were created. A node's store says
-what those are. A node whose store is empty asks the other servers.
+Within a cluster generation, the venue name, the number of replicas and the set of servers must not change. A node reads
+the original values from its NATS store. If its store is empty, it asks the other servers.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -39,7 +39,7 @@ _MOVE = (
 
 @dataclass(frozen=True, slots=True)
 class _ServerConfig:
-    """What the `nats.conf` of any release says about the cluster. It has no names of the other servers."""
+    """What a node's `nats.conf` says about the cluster, in any release. The file does not name the other servers."""
 
     name: str
     server_count: int
@@ -64,7 +64,10 @@ def check_cluster_unchanged(venue: Venue, data_dir: Path, node: str | None) -> N
 
 
 def _find_node_dirs(venue: Venue, parent: Path) -> dict[Path, str | None]:
-    """Return the nodes' directories, with their names. Those of earlier nodes count only if all have been renamed."""
+    """Return the directory of each node under `parent`, with the node's name.
+
+    If none of the config's nodes has run there, all may have been renamed. The old directories are then included too.
+    """
     names = set(venue.nodes)
     configured = {path.parent.name for path in parent.glob(f"*/{NATS_CONFIG}")}
     if names.isdisjoint(configured):
@@ -86,12 +89,15 @@ def _read_server_config(data_dir: Path, store: Path) -> _ServerConfig | None:
 
 
 def _is_written_for(venue: Venue, node: str, written: _ServerConfig | None) -> bool:
-    """Return whether a node's server has been configured as it is now, as when only its store was emptied."""
+    """Return whether a node's last `nats.conf` matches the config, as it does if only the store was emptied."""
     return written is not None and (written.name, written.server_count) == (node, len(venue.server_nodes))
 
 
 def _check_generation(venue: Venue, data_dir: Path) -> None:
-    """Refuse a generation that another has succeeded. Its logs lack the later orders, and would issue IDs again."""
+    """Raise ConfigError if the data directory has the logs of a later generation than the configured one.
+
+    The older logs lack the later orders, so a venue on them would issue the same IDs again.
+    """
     configured = _settings(venue).generation
     stores = {int(match[1] or 0): it for it in data_dir.glob("nats*") if (match := _STORE_NAME.fullmatch(it.name))}
     for generation, store in sorted(stores.items(), reverse=True):
@@ -113,7 +119,8 @@ def _check_store(
         problem = f'"{venue.name}", but {store} has the logs of the venue "{name}"'
         raise ConfigError(f'{venue.file}: venue.name: {problem}; set name = "{name}", or use another data directory')
     if written is not None and written.server_count == 1:
-        # A server that has left its cluster, as release 1.5 allowed, has the only logs that are up to date.
+        # Release 1.5 allowed a server to leave its cluster and run alone. Only its logs are up to date then, so treat
+        # it as a single server.
         membership = replace(membership, replicas=1, servers=frozenset())
     if membership.servers and written is not None and node not in (None, written.name):
         problem = f"{store} is the store of the server {written.name}"
@@ -138,8 +145,10 @@ def _has_same_servers(names: Collection[str], membership: Membership, written: _
         return len(names) == 1
     if ids == joined:
         return True
-    # The store knows no server that has yet to start. It still knows one that was renamed or removed under
-    # release 1.5, and that may get its name back. Either way, the last server config shows that nothing is new.
+    # The sets may still differ for two harmless reasons:
+    # - The store does not know a server that has not started yet.
+    # - The store still knows a server that was renamed or removed under release 1.5, and may get its name back.
+    # In both cases, the last `nats.conf` shows that the config adds no server.
     if written is None or written.server_count != len(names):
         return False
     known = {*map(derive_server_id, written.nodes), *membership.log_servers}
@@ -148,7 +157,10 @@ def _has_same_servers(names: Collection[str], membership: Membership, written: _
 
 
 def _ran_with_fewer_replicas(venue: Venue, data_dir: Path, membership: Membership) -> bool:
-    """Return whether the last start already had this lower number, which release 1.5 applied only to new logs."""
+    """Return whether the config has fewer replicas than the logs, and the last start did too.
+
+    Release 1.5 accepted a lower number, but applied it only to new logs.
+    """
     started = _load_last_start(venue, data_dir)
     return started is not None and _settings(started).replicas == _settings(venue).replicas < membership.replicas
 
@@ -162,7 +174,10 @@ def _load_last_start(venue: Venue, data_dir: Path) -> Venue | None:
 
 
 async def _check_new_server(venue: Venue, node: str, data_dir: Path) -> None:
-    """Check the config against the other servers that are running. A cluster never forgets a server that has joined."""
+    """Check the config of a server with an empty store against the other running servers.
+
+    This must happen before the server joins, because a cluster never forgets a server that has joined.
+    """
     others = [name for name in venue.server_nodes if name != node]
     membership = await fetch_membership({name: _build_login(venue, name, name) for name in others})
     if membership is None:
@@ -177,11 +192,14 @@ async def _check_new_server(venue: Venue, node: str, data_dir: Path) -> None:
 
 
 async def _is_awaited(venue: Venue, node: str, data_dir: Path, membership: Membership) -> bool:
-    """Return whether a server is only late for the first start: it replaces none, and the others know its node."""
+    """Return whether a server is an original member of the cluster that has just not started yet.
+
+    That is the case if it replaces no other server, and the other servers already know its node.
+    """
     if not membership.servers or not membership.servers <= set(map(derive_server_id, venue.server_nodes)):
         return False
     if (started := _load_last_start(venue, data_dir)) is not None and node not in started.server_nodes:
-        return False  # they know it as a node without a server
+        return False  # the other servers know this node, but as one without a server
     others = [name for name in venue.server_nodes if name != node]
     return any([await accepts_user(*_build_login(venue, server, node)) for server in others])
 

@@ -1,6 +1,7 @@
 """Counts the crashes of a process across its runs, so that an alert can tell them from planned restarts.
 
-The supervisor's count would not do: it ends with the supervisor, and a process can also run without one.
+The supervisor's own count is not enough. It is lost when the supervisor exits, and a process can also run without a
+supervisor.
 """
 
 from contextlib import suppress
@@ -8,9 +9,10 @@ from pathlib import Path
 
 
 class CrashCount:
-    """The crashes of a process and of its services. No error of the file may keep the process from running.
+    """The number of crashes of a process and of its services, kept in a file.
 
-    A killed process cannot write, so the file already counts the current run as a crash, until it ends in order.
+    A killed process cannot update the file. So each run is counted as a crash in advance, and `end_in_order` takes that
+    back. I/O errors are ignored, because they must not keep the process from running.
     """
 
     def __init__(self, path: Path) -> None:
@@ -26,7 +28,7 @@ class CrashCount:
         self._save(self.value + 1)
 
     def end_in_order(self) -> None:
-        """Record that this run was no crash."""
+        """Record that this run has ended without a crash."""
         self._save(self.value)
 
     def _save(self, value: int) -> None:

@@ -1,4 +1,8 @@
-"""Chooses a node's data directory, checks its file system, and checks that its data is this venue's."""
+"""Chooses a node's data directory, checks its file system, and checks that its data is this venue's.
+
+An empty data directory may be the mount point of a missing disk, so a start must not simply begin a new log there
+(decision 256). It needs a *permit*: a file with the venue's ID, which `ordinal create` or `ordinal init` writes.
+"""
 
 import fcntl
 import os
@@ -68,7 +72,10 @@ def is_backup(directory: Path) -> bool:
 
 
 def check_outside_backups(data_dir: Path) -> None:
-    """Raise UsageError if a directory is a backup or lies in one, as the default of a backup's own config does."""
+    """Raise UsageError if a data directory is a backup or lies inside one.
+
+    That happens by default when a venue is started with the copy of the config that is in a backup.
+    """
     if any(map(is_backup, (data_dir, *data_dir.resolve().parents))):
         raise UsageError(
             f"--data {data_dir}: is in a backup, and would issue ids again; use ordinal restore with another directory"
@@ -76,10 +83,12 @@ def check_outside_backups(data_dir: Path) -> None:
 
 
 def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
-    """Return `data` or the config's directory, and mark it as the engine's. The default has a subdirectory per node.
+    """Check and return the data directory, which is `data` or else the config's. Mark it if the engine is JetStream.
+
+    The default directory has a subdirectory per node.
 
     Raises UsageError if the directory belongs to another venue or engine, is not the one that the config names, is in a
-    backup, is partly restored, or is read-only. Also if a cluster's config does not fit its logs.
+    backup, is partly restored, or is read-only. Also raises if a cluster's config does not fit its logs.
     """
     if data is None:
         if read_venue_key(venue.file, "data_dir"):
@@ -111,7 +120,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
 
 
 def check_cluster_logs(venue: Venue, data_dir: Path, node: str | None = None) -> None:
-    """Raise ConfigError if the venue is a cluster, and has other servers, replicas or another name than its logs."""
+    """Raise ConfigError if a cluster's config differs from its logs in the servers, the replicas or the venue name."""
     if venue.jetstream is not None:
         from ordinal.supervisor.cluster_changes import check_cluster_unchanged
 
@@ -125,10 +134,10 @@ def check_named_data_dir(venue: Venue, data_dir: Path) -> None:
 
 
 def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> Path:
-    """Do what `prepare_data_dir` does, for a start. Raise CheckFailedError if it would create the venue unasked.
+    """Call `prepare_data_dir` for a start. Raise CheckFailedError if there is neither a log nor a permit to begin one.
 
-    On one host, the check comes before anything is written, because the directory may be the mount point of a missing
-    disk. A second disk does not replace that one, which may also have a pending kill switch.
+    On one host, this is checked before anything is written, because the directory may be the mount point of a missing
+    disk. A log on a second disk is not enough to start, because the missing disk may also hold a pending kill switch.
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
@@ -136,17 +145,18 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
         _check_no_sequencer_dropped(venue, data_dir)
         if node == data_dir.name:
             _move_permit_to_node(venue, data_dir)
-        if has_permit(data_dir, venue.id):  # the config may have got further sequencers since `init`
+        if has_permit(data_dir, venue.id):  # sequencers may have been added to the config since `init`
             _permit_new_logs(venue, data_dir)
-            if _locate_second_name(venue).samefile(data_dir / PERMIT_FILE):  # last, because it raises if there is none
-                _locate_second_name(venue).unlink()
+            # Do this last, because `samefile` raises if the permit has no hard link.
+            if _locate_permit_link(venue).samefile(data_dir / PERMIT_FILE):
+                _locate_permit_link(venue).unlink()
         elif venue.needs_permit and venue.jetstream is None and not has_data(data_dir, data_dir):
             raise CheckFailedError(_explain_no_log(venue, data_dir))
     return data_dir
 
 
 def _check_not_moved(venue: Venue, data_dir: Path) -> None:
-    """Raise UsageError if a move has retired a log of one host, or is still filling it. Raises OSError."""
+    """Raise UsageError if a move has retired a local log, or is still copying into it. Raises OSError."""
     second_disks = list_committer_dirs(venue, data_dir)
     for directory in (*list_sequencer_dirs(venue, data_dir), *second_disks):
         try:
@@ -156,13 +166,18 @@ def _check_not_moved(venue: Venue, data_dir: Path) -> None:
         except OSError:
             if directory not in second_disks:
                 raise
-            continue  # its committer reports that, and the venue may open without it, so the other checks must run
+            # The committer reports an unreadable second disk. The venue may open without that disk, so go on with the
+            # other checks.
+            continue
         if reason:
             raise UsageError(reason)
 
 
 def _check_no_sequencer_dropped(venue: Venue, data_dir: Path) -> None:
-    """Raise ConfigError if no sequencer would open one of the logs. Its partitions would begin again elsewhere."""
+    """Raise ConfigError if the data directory has a log that no configured sequencer uses.
+
+    The partitions of that log would otherwise start empty on another sequencer.
+    """
     used = list_sequencer_dirs(venue, data_dir)
     for name in sorted(list_further_sequencers(data_dir)):
         if (directory := data_dir / SEQUENCERS / name) not in used:
@@ -171,7 +186,7 @@ def _check_no_sequencer_dropped(venue: Venue, data_dir: Path) -> None:
 
 
 def _move_permit_to_node(venue: Venue, node_dir: Path) -> None:
-    """Take the permit that `create`, which knows of no node, has left in the directory above the nodes' own."""
+    """Move a permit from the parent directory into the node's own. `ordinal create` does not know the node."""
     if has_permit(node_dir.parent, venue.id):
         save_permit(node_dir, venue.id)
         remove_permit(node_dir.parent)
@@ -187,7 +202,7 @@ def _explain_no_log(venue: Venue, data_dir: Path) -> list[str]:
 
 
 def _list_used_dirs(venue: Venue, data_dir: Path) -> list[Path]:
-    """Return the directories of the sequencers that have data, or of the NATS stores that have."""
+    """Return the sequencer directories, or in a cluster the NATS stores, that already have data."""
     if venue.jetstream is not None:
         stores = (nats_store_dir(venue, each) for each in (data_dir, *(data_dir / node for node in venue.nodes)))
         return [store for store in stores if any(store.glob("jetstream/*/streams/*"))]
@@ -199,7 +214,7 @@ def _list_new_sequencer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
 
 
 def _permit_new_logs(venue: Venue, data_dir: Path) -> None:
-    """Let each sequencer that has never run begin a log."""
+    """Write a permit for each sequencer that has never run, so that it can begin a log."""
     for directory in _list_new_sequencer_dirs(venue, data_dir):
         if not has_permit(directory, venue.id):
             save_permit(directory, venue.id)
@@ -238,28 +253,29 @@ def _check_no_copy_survives(venue: Venue, data_dir: Path) -> None:
 
 
 def create_default_venue(venue: Venue) -> None:
-    """Do what `create_venue` does in the default directory, so that a later `create_venue` can undo it.
+    """Call `create_venue` for the default directory, in a way that a later `create_venue` can undo.
 
-    A disk may be mounted over that directory later, and the hidden permit would open an empty venue whenever the disk
-    is missing. So the permit has a second name beside the config, through which it can still be emptied.
+    The operator may later mount a disk over that directory, which hides the permit. Whenever that disk was missing, the
+    permit would reappear, and a start would open an empty venue. So the permit gets a hard link beside the config,
+    through which it can still be emptied.
     """
     data_dir = create_venue(venue, None)
-    with suppress(OSError):  # the directory is on a disk of its own already
-        _locate_second_name(venue).hardlink_to(data_dir / PERMIT_FILE)
+    with suppress(OSError):  # the link fails if the directory is already on a disk of its own
+        _locate_permit_link(venue).hardlink_to(data_dir / PERMIT_FILE)
         sync_directory(venue.file.parent)
 
 
 def _withdraw_default_permit(venue: Venue) -> None:
-    """Keep a venue that is being created anew from also starting empty in the directory that `init` has prepared."""
-    for path in (place_data_dir(venue.file) / PERMIT_FILE, _locate_second_name(venue)):
+    """Empty the permit that `init` has left in the default directory, so that no empty venue can start there."""
+    for path in (place_data_dir(venue.file) / PERMIT_FILE, _locate_permit_link(venue)):
         with suppress(OSError), path.open("r+b") as permit:  # it may be absent, or read-only
             permit.truncate()
             sync_file(permit.fileno())
     with suppress(OSError):
-        _locate_second_name(venue).unlink()
+        _locate_permit_link(venue).unlink()
 
 
-def _locate_second_name(venue: Venue) -> Path:
+def _locate_permit_link(venue: Venue) -> Path:
     return venue.file.with_name(f".{venue.file.stem}.{PERMIT_FILE}")
 
 
@@ -290,7 +306,7 @@ def explain_unwritable(data_dir: Path, error: OSError) -> CommandError:
 
 @contextmanager
 def _ignore_temporary_errors() -> Iterator[None]:
-    """Ignore the errors that say nothing about what a file system can do."""
+    """Ignore temporary errors, such as a full disk, which do not show that a file system is unsuitable."""
     try:
         yield
     except OSError as error:
@@ -328,9 +344,10 @@ def _check_file_system(data_dir: Path) -> None:
 
 
 def write_deployment(venue: Venue, data_dir: Path) -> None:
-    """Store the deployment that is being started, and reserve room for pending commands: an emergency needs both.
+    """Store the deployment that is being started, and reserve disk space for pending commands.
 
-    The deployment's file is private, because it has a cluster's passwords.
+    A kill switch or halt that is given during an outage needs both. The deployment's file is private, because it has a
+    cluster's passwords.
     """
     deployment = resolve_deployment(replace(venue, file=Path(printable(str(venue.file.absolute())))), data_dir)
     make_directory(data_dir)
@@ -340,7 +357,7 @@ def write_deployment(venue: Venue, data_dir: Path) -> None:
 
 
 def replace_sign_in_code(data_dir: Path, code: str | None) -> None:
-    """Make `code` the only one with which the console can sign in. The file's name is its hash."""
+    """Make `code` the console's only valid sign-in code. It is stored as an empty file that is named by its hash."""
     for path in run_dir(data_dir).glob(sign_in_path(data_dir, "*").name):
         path.unlink(missing_ok=True)
     if code is not None:

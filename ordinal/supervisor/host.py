@@ -50,19 +50,20 @@ _BODIES = {
 }
 """The module of each service, which has the function `run_SERVICE`. A process imports only those that it runs."""
 _LOG_KEEPERS = ("committer", "sequencer", INDEXER)
-"""After a failure of one of these, only a new process can determine what is durable."""
+"""The services that keep a log. If one fails, the process exits, because only a new one can tell what is durable."""
 _CYCLE_MAKERS = ("ledger", "monitor", AUDITOR)
 """The services that create reference cycles, mostly in aiohttp. Their process needs garbage collection."""
 _NEIGHBOUR_TIMEOUT_S = 0.25
-"""How long a start waits for the status of the other processes. One that hangs must not delay a restart for long."""
+"""How long a start waits for the status of the other processes. It is short, so a hung one cannot delay a restart."""
 
 
 class Host:
     """Runs the services of a process, and stops them in the reverse order of their start.
 
-    A service that fails is restarted like a process, while the others continue. The process exits instead if that is
-    its only service, or one that keeps a log, or without `restarts_services`. The services in `held` do not start until
-    they are released.
+    A service that fails is restarted with a backoff, while the others continue. The whole process exits instead if the
+    service is its only one, if the service keeps a log, or if `restarts_services` is False.
+
+    The services in `held` do not start until `release` is called for them.
     """
 
     def __init__(
@@ -118,7 +119,10 @@ class Host:
         self._exit(1)
 
     def serve_records(self) -> None:
-        """Open the record socket, if there are decoders. This installs a signal handler, so it suits only `main`."""
+        """Open the socket that reports long-running records, if the process has decoders.
+
+        This installs a signal handler, so call it only in a process that `main` runs.
+        """
         if DECODER_SERVICE not in self._services:
             return
         from exchange.hosting.record_socket import RecordServer
@@ -136,12 +140,15 @@ class Host:
 
     async def _stop_services(self, running: Mapping[str, asyncio.Task[int]]) -> int:
         """Stop the services, and return the first exit code other than 0, if any."""
-        self.stop_gateway()  # at once: under load, the others take seconds, in which it would accept orders
+        # Stop the gateway first. Under load, the other services take seconds to stop, and the gateway would accept
+        # orders meanwhile.
+        self.stop_gateway()
         exit_code = 0
         for name, task in reversed(list(running.items())):
             self._services[name].request_stop()
             if "sequencer" in running and running["sequencer"].done():
-                task.cancel()  # no orderly stop can succeed, and its timeouts would delay the restart
+                # Without the sequencer, an orderly stop cannot succeed. Its timeouts would only delay the restart.
+                task.cancel()
             await asyncio.wait((task,))
             if not task.cancelled():
                 exit_code = exit_code or (1 if task.exception() else task.result())
@@ -153,7 +160,10 @@ class Host:
             self.reason = last_error() if exit_code else ""
 
     async def _keep_running(self, name: str) -> int:
-        """Run a service, again after each failure. Return its exit code if that is also the process's, or else 0."""
+        """Run a service, and restart it after each failure.
+
+        Returns the service's exit code if that is to be the process's exit code, and otherwise 0.
+        """
         loop = asyncio.get_running_loop()
         policy = RestartPolicy(self._config.limits.select(SupervisionLimits).crashes_per_minute)
         if name in self._released:
@@ -192,7 +202,7 @@ class Host:
             service.status = None
 
     async def _serve_status(self) -> None:
-        """Open the status socket once there is something to report. A sequencer has nothing during a repair."""
+        """Open the status socket once a service has a status. A sequencer has none while it repairs its log."""
         await self._process.has_status.wait()
         try:
             server = await serve_status(self._config.status_path, self._config.name, self._answer_poll)
@@ -204,7 +214,7 @@ class Host:
             await asyncio.Future()
 
     def _answer_poll(self) -> HostStatus:
-        """Return the status. Polls also serve as the timer that returns memory after a burst of work."""
+        """Return the status. Each poll also checks whether to release the memory of a finished burst of work."""
         if self._burst.has_ended(time.monotonic(), time.process_time()):
             release_freed_memory()
         return self.status()
@@ -225,7 +235,8 @@ class Host:
                     failures[name] = self._explain_status_error(name, error)
             if name in running and running[name].ready:
                 self._failures.pop(name, None)
-            # A service that has failed keeps that state during each further attempt, until one succeeds.
+            # Keep reporting a failure until the restarted service has a status. After repeated crashes (`is_final`),
+            # keep reporting it until the service is ready.
             elif (failure := self._failures.get(name)) and (service.status is None or failure.is_final):
                 failures.setdefault(name, failure)
         expected = [name for name in self._services if name not in failures or not failures[name].is_final]
@@ -240,7 +251,7 @@ class Host:
         )
 
     def _explain_status_error(self, name: str, error: Exception) -> ServiceFailure:
-        """Report a service whose status raises as failed. Log each error once, because polls come every few ms."""
+        """Return the failure for a service whose status call has raised. Log each error once, as polls are frequent."""
         reason = f"its status cannot be read: {kind_and_reason(error)}; see the log"
         if self._status_errors.get(name) != reason:
             self._status_errors[name] = reason
@@ -256,7 +267,7 @@ def import_bodies(config: ProcessConfig) -> dict[str, Body]:
 def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info") -> None:
     """Run a process and exit. The only command-line argument is the path of the config that `ordinal` has written.
 
-    `replacements` has other code for some of its services.
+    `replacements` overrides the code of some services, by name.
     """
     exit_with_supervisor()
     if len(sys.argv) != 2:
@@ -275,7 +286,9 @@ def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info"
     bodies.update(replacements or {})
     if not any(name in _CYCLE_MAKERS for name in bodies):
         disable_collection()
-    gc.freeze()  # a collection in a forked child, or after a failure, would otherwise copy and scan the modules
+    # Keep the garbage collector away from the imported modules. A collection after a failure would scan them, and in a
+    # forked child it would also copy their memory pages.
+    gc.freeze()
     exit_code = uvloop.run(_run_host(config, bodies))
     gc.freeze()  # avoids a full garbage collection at exit
     sys.exit(exit_code)
@@ -288,7 +301,8 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
         log.error("cannot start", reason=problem)
         _write_reason(config, problem)
         return 1
-    # The start-up checks need only the log. Until they pass, the other services would act on outdated reference data.
+    # Hold back all services but the log's until the supervisor's start-up checks have passed. The checks need only the
+    # log, and the other services would act on outdated reference data.
     held = [name for name in config.services if name not in _LOG_KEEPERS]
     crashes = CrashCount(run_dir / f"{config.name}.crashes")
     host = Host(config, bodies, held, crashes=crashes)

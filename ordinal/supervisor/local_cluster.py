@@ -34,16 +34,21 @@ RESTART_DELAY_S = 20
 """How long a killed node or server stays down, so that the user can watch the others take over."""
 _POLL_S = 0.1
 _STOP_GRACES = 6
-"""The multiple of `stop_grace_ms` that a node gets to stop, because it stops its processes in several groups."""
+"""How long a node gets to stop, as a multiple of `stop_grace_ms`.
+
+A node stops its processes in several groups, and each group may take the whole grace period.
+"""
 _RUN_PROGRAM = (sys.executable, "-P", "-m", "ordinal.supervisor.run_program")
 _ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
 
 log = logger()
 
 Announcer = Callable[[Mapping[str, int], SafeModeStatus | None, VenueClock | None], None]
-"""Receives the pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server.
+"""A callback for when the cluster is open. It receives:
 
-It also receives what is in force if the venue is in safe mode, and the result of `check_clock`.
+- The pids by name: `NODE` for a node's supervisor, and `nats-NODE` for its server.
+- The status of safe mode, if the venue is in it.
+- The result of `check_clock`.
 """
 
 
@@ -78,7 +83,7 @@ async def run_local_cluster(
     Raises UsageError if a directory or port is in use, and CheckFailedError if a node or server exits during start-up.
     """
     with lock_data_dir(data_dir):
-        with ExitStack() as unused:  # each node locks its directory again
+        with ExitStack() as unused:  # only checks that the directories are free; each node takes its own lock later
             for node in venue.nodes:
                 unused.enter_context(lock_data_dir(prepare_data_dir(venue, data_dir / node)))
         check_ports_free(venue, servers=True)
@@ -125,7 +130,8 @@ class _LocalCluster:
         self._stop_requested.set()
 
     async def _keep_running(self, announce: Announcer, safe_mode: bool) -> None:
-        for name in self._commands:  # a restart lacks the option, because the operator may have left safe mode by then
+        # Only this first start passes --safe-mode. By the time of a restart, the operator may have left safe mode.
+        for name in self._commands:
             self._start(name, *(["--safe-mode"] if safe_mode and name in self._venue.nodes else []))
         for node in self._venue.nodes:
             await self._wait_until_open(node)
@@ -174,7 +180,7 @@ class _LocalCluster:
             self._start(name)
 
     async def _stop(self) -> None:
-        """Stop the gateways' nodes before the matchers', so that the last orders get answers, and the servers last."""
+        """Stop the nodes, and then the servers. Gateways stop before matchers, so the last orders get answers."""
         nodes = self._venue.nodes
         with_gateways = {str(gateway.node) for gateway in self._venue.processes_running("gateway")}
         processes = self._venue.processes.values()

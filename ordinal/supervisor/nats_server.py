@@ -81,13 +81,13 @@ def write_server_config(venue: Venue, node: str | None, data_dir: Path) -> Path:
     else:
         _check_certificate(venue)
         make_directory(data_dir)
-        make_directory(nats_store_dir(venue, data_dir))  # the server would not sync the entry of its store
+        make_directory(nats_store_dir(venue, data_dir))  # create it durably: the server would not fsync its parent
         write_private_file(path, format_server_config(venue, node, nats_store_dir(venue, data_dir)))
     return path
 
 
 def _check_certificate(venue: Venue) -> None:
-    """Check the certificate now, because servers that reject each other's only appear to have no quorum."""
+    """Check the certificate in advance. Servers that reject each other's certificates only report a lack of quorum."""
     settings = venue.jetstream
     if settings is None or settings.certificate is None or settings.key is None:
         return

@@ -61,10 +61,16 @@ from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
 _PORT_SHIFTS = range(200, 4200, 200)
-"""A shift of 100 would give the monitor the port of the demo's ingester."""
+"""The offsets from the port base that are tried when ports are in use.
+
+The step is 200, because an offset of 100 would give the monitor the port of the demo's ingester.
+"""
 
 Announcer = Callable[[bool, SafeModeStatus | None, VenueClock | None], None]
-"""Receives whether the start has created the venue, what is in force in safe mode, and the result of `check_clock`."""
+"""A callback for when the venue is open.
+
+It receives whether this start has created the venue, the status of safe mode if any, and the result of `check_clock`.
+"""
 
 
 async def run_venue(
@@ -78,12 +84,14 @@ async def run_venue(
 ) -> None:
     """Run the venue until SIGTERM, SIGINT or SIGHUP. Once every process is ready, start `bots` and call `announce`.
 
-    Each process runs `host_module`. With `safe_mode`, the venue enters safe mode before anything can trade.
+    Each process runs `host_module`. With `safe_mode`, the venue enters safe mode before anything can trade. On
+    JetStream, only the processes of `node` are run.
 
-    On JetStream, run only the processes of `node`. Raises UsageError if `data_dir`, a port or `node` is in use or the
-    config does not fit the published entities, CheckFailedError if a process fails during start-up or the supervision
-    itself fails, and UnreachableError if the NATS cluster is unavailable for `cluster_wait_s`. In every case, all
-    started processes are stopped first.
+    All started processes are stopped before any of these errors is raised:
+
+    - UsageError if `data_dir`, a port or `node` is in use, or the config does not fit the published entities.
+    - CheckFailedError if a process fails during start-up, or the supervision itself fails.
+    - UnreachableError if the NATS cluster is unavailable for `cluster_wait_s`.
     """
     plan = plan_processes(venue, data_dir, node)
     with lock_data_dir(data_dir):
@@ -103,7 +111,7 @@ async def run_venue(
 
 
 async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
-    """Raise UsageError if a supervisor of `node` responds. Status requests would reach either of two at random."""
+    """Raise UsageError if `node` is already running. Two supervisors would answer its status requests at random."""
     async with open_status_client(operator) as client:
         try:
             await client.fetch(name_supervisor(node))
@@ -140,7 +148,8 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
     """Raise PortsInUseError if a port is in use, and CheckFailedError if this host cannot listen on an address yet.
 
     `node` selects the processes of one node, and `servers` adds the ports of the NATS servers.
-    Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
+
+    Gateways listen with SO_REUSEPORT, so without this check two venues could share a port unnoticed.
     """
     errors, unavailable = ConfigErrors(venue.file), ConfigErrors(venue.file)
     addresses = {
@@ -164,7 +173,7 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
     if unavailable.lines:
         raise CheckFailedError(unavailable.lines + errors.lines)
     if errors.lines:
-        # The nodes of a cluster must all have the same port base.
+        # Suggest no other port base for a single node, because all nodes of a cluster must use the same one.
         free_base = find_free_port_base(venue.port_base, addresses.values()) if node is None else None
         raise PortsInUseError(errors.lines, free_base)
 
@@ -213,7 +222,7 @@ class _Node:
         self._host_module = host_module
         self._enters_safe_mode = safe_mode
         self._safe_mode: SafeModeStatus | None = None
-        """As of the start."""
+        """The status of safe mode when the venue started."""
         self._processes = {name: self._supervise(config) for name, config in plan.items()}
         # The bots are clients: they are not in the node's status, so their failure does not affect health.
         self._bots = None if bots is None else self._supervise_bots(bots)
@@ -241,13 +250,15 @@ class _Node:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
-        # Never counts as a second signal: both the shell and the kernel send SIGHUP when a terminal closes.
+        # SIGHUP does not go through `_on_signal`, where a second signal forces the stop. A closing terminal sends it
+        # twice: once from the shell, and once from the kernel.
         handle_hangup(self._stop_requested.set)
         path = run_dir(self._data_dir) / f"{NODE}.sock"
         server = await serve_status(path, NODE, lambda: self._status)
         failure = watch_process()
         failure.add_done_callback(lambda _: self._stop_requested.set())
-        # The later services would wait for ever for a log whose process has failed since it was ready.
+        # Abort the start if a process that keeps a log fails, even after it was ready. The later services would
+        # otherwise wait for that log for ever.
         needed = {"sequencer", INDEXER}
         if self._venue.settle_level == self._venue.committer_count:  # nothing becomes durable without every committer
             needed.add("committer")
@@ -258,7 +269,9 @@ class _Node:
             await self._stop_requested.wait()
         finally:
             await self._stop()
-            self._release_services()  # only now, or a refused start would release the services that wait for the lock
+            # Release the start lock only after the stop. Otherwise the waiting services would begin to run although the
+            # start was refused.
+            self._release_services()
             server.close()
             path.unlink(missing_ok=True)
         if failure.done():
@@ -296,7 +309,8 @@ class _Node:
                 continue
             await asyncio.gather(*(self._start(process, service) for process in group))
             if service == "sequencer" and group:
-                # The config of a program with its own host, such as a game, is not meant to list the entities.
+                # Do not warn if the config and the log list different entities, when a program such as a game supplies
+                # its own host module. Its config is not meant to list them.
                 warns = self._host_module == HOST_MODULE
                 with waiting_for("the sequencer to store the reference data"):
                     is_new |= await self._publish_reference_data(warns)
@@ -337,13 +351,17 @@ class _Node:
                 is_over = time.monotonic() > deadline and await fetch_own_slowness(config) is None
                 if is_over or not (interrupted or isinstance(error, UnreachableError)):
                     raise
-                self._log.warning("start-up delayed", reason=error.lines[0])  # by an election, or by another node
+                # The cause is a leader election, or the start of another node.
+                self._log.warning("start-up delayed", reason=error.lines[0])
                 await asyncio.sleep(_RETRY_S)
             else:
                 return is_new
 
     async def _give_up_on_cluster(self, indexer: ProcessConfig, wait_s: int) -> None:
-        """Raise UnreachableError after `wait_s`. A slow node waits on, because its exit would resume its server."""
+        """Raise UnreachableError after `wait_s`, unless this node has been found to be slow.
+
+        A slow node may have suspended its own NATS server. It keeps waiting, because its exit would resume that server.
+        """
         await asyncio.sleep(wait_s)
         while await fetch_own_slowness(indexer) is not None:  # noqa: ASYNC110 - another process knows it
             await asyncio.sleep(wait_s)
@@ -352,7 +370,7 @@ class _Node:
         raise UnreachableError(f"{self._venue.file}: {message}; start its servers")
 
     async def _start(self, process: SupervisedProcess, service: str) -> None:
-        """Start a process unless an earlier service has, and wait until `service` is ready in it."""
+        """Start a process if `service` is its first one, and wait until `service` is ready in it."""
         config = self._configs[process.name]
         if service == config.services[0]:
             self._tasks.append(spawn(process.keep_running()))
@@ -367,9 +385,10 @@ class _Node:
             raise _start_error(process, why)
 
     async def _wait_for_committer(self, process: SupervisedProcess) -> None:
-        """Let a committer open its log before the sequencer starts, unless it dies or takes `committer_wait_s`.
+        """Wait until a committer has opened its log, has died, or has used up `committer_wait_s`.
 
-        Its log may show that the sequencer's has gone back, and the sequencer waits long only for those that it needs.
+        The committer should be up before the sequencer starts, because its log may show that the sequencer's log has
+        lost records. The sequencer itself waits long only for the committers that it needs.
         """
         wait_s = self._venue.limits.select(StreamLimits).committer_wait_s
         await wait_for_first(process.wait_for_service("committer"), process.has_died.wait(), asyncio.sleep(wait_s))
@@ -390,7 +409,8 @@ class _Node:
             started = [process for process in group if process.state is not ProcessState.WAITING]
             stops = [process.stop(grace_s, self._force_stop) for process in started]
             if SERVICES[rank] == "gateway" and len(self._processes) > 1:
-                # A gateway whose process stops later must not accept orders after other processes' decoders stop.
+                # Also stop the gateways in the processes that stop later. They must not accept orders once the decoders
+                # in other processes have stopped.
                 stops += [
                     self._processes[name].stop_gateway(grace_s, self._force_stop)
                     for name, config in self._configs.items()

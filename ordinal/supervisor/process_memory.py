@@ -11,11 +11,11 @@ from exchange.runtime.times import MonotonicSeconds
 _libc = ctypes.CDLL(None)
 
 _TRIM_BYTES, _MMAP_BYTES = 16 * 1024 * 1024, 1024 * 1024
-"""Free bytes that malloc(3) keeps at the top of its heap, and the allocation size from which it uses mmap(2)."""
+"""The free bytes that malloc(3) keeps at the top of its heap, and the smallest allocation that uses mmap(2)."""
 _IDLE_S, _IDLE_CPU_SHARE = 1.0, 0.02
-"""A process is idle if it has used less than this share of a core for this long."""
+"""A process counts as idle if it has used less than `_IDLE_CPU_SHARE` of a core for `_IDLE_S`."""
 _BUSY_CPU_S = 0.2
-"""The CPU time, outside idle periods, after which a process may have freed enough memory to release."""
+"""The CPU time that counts as a burst of work. After less work, too little memory is free to be worth releasing."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 """Constants from malloc.h."""
 

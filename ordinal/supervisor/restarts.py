@@ -11,10 +11,10 @@ _WINDOW_S = 60.0
 
 
 class RestartPolicy:
-    """Restarts after 0.1 s, doubling up to 5 s. After `crashes_per_minute` crashes within a minute, waits a minute.
+    """Exponential backoff for restarts: 0.1 s at first, doubling up to 5 s.
 
-    It never gives up, because a crash does not tell whether its cause will pass. An uptime of a minute or more resets
-    the delay.
+    After `crashes_per_minute` crashes within a minute, the delay is one minute. An uptime of a minute or more resets
+    the delay. The policy never gives up, because a crash does not show whether its cause is permanent.
     """
 
     def __init__(self, crashes_per_minute: int) -> None:
@@ -22,7 +22,7 @@ class RestartPolicy:
         self._deaths: deque[MonotonicSeconds] = deque()
         self._delay_s = FIRST_DELAY_S
         self.has_failed = False
-        """Whether the limit has been reached, and no run has lasted a minute since."""
+        """Whether `crashes_per_minute` has been reached. A run that lasts a minute clears it."""
 
     def delay_after_crash(self, started: MonotonicSeconds, died: MonotonicSeconds) -> float:
         """Record a crash, and return the seconds to wait before restarting."""

@@ -6,5 +6,5 @@ import sys
 from exchange.hosting.termination import exit_with_supervisor
 
 if __name__ == "__main__":
-    exit_with_supervisor()  # the request survives exec
+    exit_with_supervisor()  # this setting is inherited across exec
     os.execv(sys.argv[1], sys.argv[1:])

@@ -11,7 +11,7 @@ log = logger()
 
 
 def waiting_for(what: str, explain: Callable[[], str] = str) -> AbstractContextManager[None]:
-    """Return a context for one step of a start. While it lasts long, it logs `what`, and `explain()` as the reason."""
+    """Return a context for one step of a start. If the step is slow, it repeatedly logs `what` and `explain()`."""
     return report_long_wait(
         lambda waited_s: log.warning("still starting", waits_for=what, reason=explain() or None, waited_s=waited_s)
     )

@@ -1,6 +1,7 @@
 """The lock that a supervisor holds until its start-up checks have passed. The node's later services wait for it.
 
-It ends with its holder, so a process that is restarted, or started without a supervisor, does not wait.
+The lock is an flock, which cannot outlive the supervisor. So a process that is restarted later, or that is started
+without a supervisor, does not wait.
 """
 
 import asyncio
@@ -16,7 +17,7 @@ _POLL_S = 0.01
 
 
 async def take_start_lock(run_dir: Path) -> BinaryIO:
-    """Wait for the lock, take it, and return the file to close in order to release it."""
+    """Wait for the lock and take it. Close the returned file to release the lock."""
     path = run_dir / _NAME
     path.touch(0o600)
     with ExitStack() as stack, waiting_for(f"the lock {path}", lambda: "another process holds it"):

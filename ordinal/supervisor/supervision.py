@@ -33,10 +33,10 @@ class _CommonStatus(ProcessStatus):
 
 
 class SupervisedProcess:
-    """Keeps one process running. `failed` is set from when it has failed until it is ready again.
+    """Keeps one process running. A process that hangs is killed and restarted.
 
-    A process that is hung is killed and restarted. `reason` is the last error logged before the most recent crash, or
-    "" if there was none.
+    `failed` is set when the process keeps crashing or cannot be restarted, and is cleared once it is ready again.
+    `reason` is the last error logged before the most recent crash, or "" if there was none.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class SupervisedProcess:
         self.name = name
         self._roles = roles
         self._outcomes: dict[str, str] = {}
-        """By service, "" once it has been ready, or the reason for which it has failed."""
+        """The outcome of each service's start: "" once it has been ready, or else the reason for its failure."""
         self.state = ProcessState.WAITING
         self.deaths = 0
         self.last_death: str | None = None
@@ -69,7 +69,7 @@ class SupervisedProcess:
         self._answer: _CommonStatus | None = None
         """The process's answer to the latest poll during its start, if it gave one."""
         self._record: RecordInProgress | None = None
-        """The record that has kept it from answering that poll, if any."""
+        """The long-running record that kept the process from answering the latest poll, if any."""
         self._is_starting = False
         self._stop = asyncio.Event()
         self._log = logger(child=name)
@@ -145,7 +145,7 @@ class SupervisedProcess:
         self.state = ProcessState.STOPPED
 
     async def _wait_for_restart(self, delay_s: float) -> None:
-        """Wait for `delay_s`, and for the end of any substitute that was started with `ordinal process`."""
+        """Wait for `delay_s`. If the operator runs a substitute with `ordinal process`, also wait for it to exit."""
         await asyncio.sleep(delay_s)
         while self.failed.is_set() and await pid_of(self._status_path):  # noqa: ASYNC110 - no event tells of its end
             await asyncio.sleep(delay_s)
@@ -155,7 +155,7 @@ class SupervisedProcess:
             self._reason_path.unlink()
 
     def _read_reason(self) -> str:
-        """Return the error that the process has left, or "". A file that cannot be read must not stop the venue."""
+        """Return the error that the process wrote to its reason file, or "" if that file is missing or unreadable."""
         with suppress(OSError):
             return self._reason_path.read_text(errors="replace")
         return ""

@@ -1,7 +1,7 @@
 """Detection of hung child processes. The rules are explained in docs/reference/processes.md, "Hung processes".
 
-Log positions are not checked. When the sequencer hangs, none advances, and restarting the processes that wait for it
-would only delay recovery.
+The watchdog deliberately ignores log positions. When the sequencer hangs, no process's position advances. Restarting
+the processes that wait for the sequencer would only delay recovery.
 """
 
 import asyncio
@@ -13,22 +13,32 @@ from exchange.runtime.tasks import start_awaited
 from exchange.telemetry.status_socket import fetch_record, read_progress_mark, read_status
 
 _CHECKS = 5
-"""Checks per timeout. Each status request costs the process a millisecond or more."""
+"""The number of checks per timeout. It is low, because each status request costs the process a millisecond or more."""
 _IDLE_CPU_SHARE = 0.01
-"""A process that uses less of a core does no work. Its threads use a little even if its event loop is deadlocked."""
+"""The share of a core below which a process counts as idle.
+
+It is not 0, because a process's threads use a little CPU time even if its event loop is deadlocked.
+"""
 DECODER_FACTOR = 10
-"""How many times the timeout a process with decoders may compute. One record, such as an uncross, cannot be split."""
+"""The CPU limit of a process with decoders, as a multiple of the timeout.
+
+A single record, such as an uncross, can take long, and the process cannot answer in the middle of it.
+"""
 FORGET_CHECKS = 1_200
-"""After this many answers in a row, an hour by default, the work that has raised the CPU limit is taken to be done."""
+"""The number of successful checks in a row after which a doubled CPU limit is reset. By default they take an hour."""
 
 
 class Watchdog:
-    """Judges the successive runs of one process. Sans-I/O: call `start` for each, and `check` every `interval_s`.
+    """Decides whether a process is hung, across its restarts. Sans-I/O.
 
-    A process without progress is hung once it has been idle for `timeout_s`, or has used up its limit of CPU time.
-    That limit doubles with each such verdict, because the next run meets the same work, which may be finite.
+    Call `start` for each run of the process, and `detect_hang` every `interval_s`.
 
-    Idle time is counted in checks, so a pause of the supervisor or of the machine costs at most one.
+    A process that makes no progress is hung once it has been idle for `timeout_s`, or has used up its CPU limit. The
+    CPU limit doubles each time that it is reached. The restarted process will face the same work, which may be long but
+    finite.
+
+    Idle time is measured in checks, not by the clock. So if the supervisor or the whole machine pauses, the pause
+    counts as at most one check.
     """
 
     def __init__(self, timeout_s: float, has_decoders: bool) -> None:
@@ -43,7 +53,7 @@ class Watchdog:
         self._idle_checks = self._good_checks = 0
 
     def is_working(self, cpu_s: float) -> bool:
-        """Return whether a process that has used `cpu_s` in all has done any work since the last check."""
+        """Return whether the process has done any work since the last check. `cpu_s` is its total CPU time."""
         return cpu_s - self._cpu_s >= _IDLE_CPU_SHARE * self.interval_s
 
     def detect_hang(self, has_progressed: bool, cpu_s: float) -> str | None:
@@ -66,7 +76,10 @@ class Watchdog:
 
 
 async def wait_until_hung(pid: int, status_path: Path, watchdog: Watchdog, is_starting: Callable[[], bool]) -> str:
-    """Return the reason once a process is hung. A status request stays open across checks, so a slow reply counts."""
+    """Wait until a process is hung, and return the reason.
+
+    A status request stays open across checks, so even a slow reply counts as progress.
+    """
     watchdog.start()
     previous_mark = read_progress_mark(status_path)
     request = start_awaited(_request_status(status_path))
@@ -76,11 +89,14 @@ async def wait_until_hung(pid: int, status_path: Path, watchdog: Watchdog, is_st
             is_suspended, cpu_s, _ = read_activity(pid)
             mark = read_progress_mark(status_path)
             has_answered = request.done() and request.result()
-            if has_answered is None:  # a sequencer does not listen while it repairs its log or waits for committers
+            # A closed socket is no sign of a hang. A sequencer does not listen while it repairs its log or waits for
+            # committers.
+            if has_answered is None:
                 has_answered = not is_suspended
             has_progressed = has_answered or mark != previous_mark
             if not has_progressed and is_starting() and watchdog.is_working(cpu_s):
-                # Restoring a snapshot blocks the event loop, and always ends. A record of the replay may not.
+                # A starting process may be restoring a snapshot. That blocks its event loop, but always ends, so it
+                # counts as progress. Being inside a replayed record does not count, because a record may never end.
                 has_progressed = await fetch_record(status_path) is None
             if reason := watchdog.detect_hang(has_progressed, cpu_s):
                 return reason
