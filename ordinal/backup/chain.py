@@ -1,14 +1,20 @@
-"""What a backup takes from the previous one: its unchanged files, and the result of its audit (decisions 243, 244).
+"""Incremental backups: reuses the previous backup's unchanged files and audit result (decisions 243, 244).
 
-Every file of a new backup is accounted for in one of three ways. A file that the venue has not changed is a hard link
-to the previous backup's, and is read only in its turn. Old records in any other file, such as a segment that has grown
-or has been archived, are compared with the previous backup. New records are replayed.
+The contents of a new backup are verified in one of three ways:
 
-A file's times only select what is read again. If they mislead, the new backup still gets the audited file.
+- A file that the venue has not changed is a hard link to the previous backup's file. It is read again only once in
+  CHECK_EVERY backups.
+- Any other file is copied, for example a segment that has grown or has been archived. Its old records are compared with
+  the previous backup.
+- New records are audited by replay.
 
-Some events force an audit to trust the venue, such as a decoder with other rules or records removed too early.
-Each has an honest cause, so the backup is completed. A forger can also stage each, so none may pass as a success:
-the command exits with 4 on that day, and every later backup repeats the line.
+File timestamps only decide which of the venue's files are read again. If a timestamp hides a change, the new backup
+links to the previous file, which has been audited.
+
+Sometimes the audit cannot verify everything, and has to trust the venue. Examples are a decoder version with other
+rules, and records that retention removed too early. Each case can have an innocent cause, so the backup is completed.
+But a forger could also arrange each case, so the backup must not look like a success. The command prints a NOT PROVED
+line and exits with 4, and every later backup repeats that line.
 """
 
 import os
@@ -45,9 +51,10 @@ CHECK_EVERY = 30
 
 
 class SavedAudit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The contents of AUDIT_FILE: what the audits of a backup and of all those before it have established.
+    """The contents of AUDIT_FILE: the combined audit result of this backup and the earlier ones in its chain.
 
-    `not_proved` has the lines that say what they could not verify. `count` is the number of these backups.
+    `not_proved` has one line for each thing that the audits could not verify. `count` is the number of backups in the
+    chain.
     """
 
     state: AuditedState
@@ -57,7 +64,7 @@ class SavedAudit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PreviousBackup:
-    """A complete backup, which is only read. `checksums` are those of its manifest. Methods may raise OSError."""
+    """The complete backup that a new one builds on. `checksums` are from its manifest. Methods may raise OSError."""
 
     def __init__(
         self, directory: Path, checksums: Mapping[str, str], audit: SavedAudit, log: History, *, has_all_history: bool
@@ -72,7 +79,10 @@ class PreviousBackup:
         self._began_ns = (directory / BACKUP_MARKER).stat().st_mtime_ns
 
     def reuse(self, backup: Path, live: Path, target: Path) -> None:
-        """Create the file `target` of a new backup: a link if the file `live` is unchanged, and otherwise a copy."""
+        """Create `target` in a new backup, from the venue's file `live`.
+
+        If `live` is unchanged since the previous backup, link to that backup's file. Otherwise copy `live`.
+        """
         name, status = str(target.relative_to(backup)), live.stat()
         saved = self.directory / name
         is_unchanged = (
@@ -95,23 +105,27 @@ class PreviousBackup:
         self.reused[name] = self._checksums[name]
 
     def check_due_files(self, progress: Progress) -> None:
-        """Verify the files that copies will be compared with, and a share of the reused. Raises CheckFailedError."""
+        """Verify the checksums of the files that are due. Raises CheckFailedError.
+
+        A reused file or parity file is due once in CHECK_EVERY backups. Every other file is always due, because the new
+        copies will be compared with it.
+        """
         shared = (*self.reused, *filter(is_parity, self._checksums))
         skipped = {name for name in shared if (zlib.crc32(name.encode()) + self.audit.count) % CHECK_EVERY}
         check_files(self.directory, self._checksums, self._checksums.keys() - skipped, progress)
 
     def reuse_parity(self, backup: Path, name: str, checksum: str) -> str | None:
-        """Link the parity of a new backup's file, if that has not changed. Return the parity's checksum, or None."""
+        """If a file is unchanged, link its parity file into the new backup. Return the parity's checksum, or None."""
         parity = name_parity(name)
         is_reusable = self._checksums.get(name) == checksum and parity in self._checksums
         if is_reusable and _link(self.directory / parity, backup / parity, None):
             return self._checksums[parity]
-        if name in self.reused:  # its new parity must not preserve damage
+        if name in self.reused:  # new parity will be computed from this file, so make sure that it is intact
             check_files(self.directory, self._checksums, [name], ignore_progress)
         return None
 
     def link_equal_copies(self, backup: Path, checksums: Mapping[str, str], data_dir: Path) -> None:
-        """Replace each copy of a log file that has turned out to be unchanged with a link."""
+        """Replace each copied log file with a hard link to the previous backup, if the two turn out to be equal."""
         for name, checksum in checksums.items():
             if self._checksums.get(name) == checksum:
                 temporary = backup / f"{name}.new"
@@ -120,9 +134,10 @@ class PreviousBackup:
 
 
 def _link(saved: Path, target: Path, live: Path | None) -> bool:
-    """Create a hard link. Return False if the file system refuses, or if it could lead to the venue's own file.
+    """Create a hard link to `saved`, and return whether that was done.
 
-    Raises OSError if the disk is too full, because each link enlarges its directory.
+    No link is made if the file system refuses, or if `saved` could be the venue's own file `live`. Raises OSError if
+    the disk is too full, because even a link takes space in its directory.
     """
     check_free_space(target.parent, 0)
     with suppress(OSError):
@@ -147,7 +162,8 @@ def check_files(
 def find_divergence(saved: History, live: History) -> str:
     """Return why the log `live` does not continue the log `saved`, or "". Raises LogError if a cluster is down.
 
-    A record has the nanosecond of its sequencing, so the last one of each partition identifies a history.
+    Only the last saved record of each partition is compared. It has a sequencing time in nanoseconds, so a different
+    history would not have the same record.
     """
     for name, stored in saved.partitions.items():
         if name not in live.partitions:
@@ -158,7 +174,8 @@ def find_divergence(saved: History, live: History) -> str:
         try:
             if stored.end and _read_last(saved, name, stored.end) != _read_last(live, name, stored.end):
                 return f"the venue has another record at {name} position {last}"
-        except LogError as error:  # retention may have removed it, but never that of the command partition
+        # Retention may have removed this record. It keeps the command partition, so at least that one is compared.
+        except LogError as error:
             if error.retryable:
                 raise
     return ""
@@ -217,7 +234,8 @@ def audit_next_backup(
         scope, not_proved = _SINCE_CHECKPOINTS, [_describe_late_start(backup)]
     else:
         scope = f"; it continues the audit of {previous.directory}, which it trusts for earlier records"
-        not_proved = [*map(str, report.unproved)]  # even a known range, which new records may have changed
+        # Report even a range that an earlier audit has reported, because new records may have changed it.
+        not_proved = [*map(str, report.unproved)]
     reasons = [f"{path}: has old records that the previous backup lacks; audit this backup" for path in uncompared]
     if gaps:
         problem = f"new records of {', '.join(sorted(gaps))} were removed or lost before {backup} was taken"
@@ -232,16 +250,17 @@ def audit_next_backup(
 
 
 def add_not_proved(saved: SavedAudit, report: BackupReport, lines: Iterable[str]) -> tuple[SavedAudit, BackupReport]:
-    """Add those of the lines that are new to the result of an audit."""
+    """Add NOT PROVED lines to the result of an audit, except those that it already has."""
     added = [line for line in lines if line not in saved.not_proved]
     saved = msgspec.structs.replace(saved, not_proved=saved.not_proved + added)
     return saved, BackupReport(report.lines + added, report.newly_unproved + added)
 
 
 def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
-    """Read what a start reads: the permanent streams, the latest checkpoints and the input after them.
+    """Check that a venue could start from a backup, by reading what a start reads.
 
-    Raises LogError, and as `audit_venue` does.
+    A start reads the permanent streams, the latest checkpoints and the input after them. Raises LogError, and the
+    errors of `audit_venue`.
     """
     patterns = (*STARTUP_STREAMS, plans.STREAM, *([] if venue.jetstream else [BINDING_STREAM]))
     for name, stored in log.partitions.items():
@@ -252,7 +271,10 @@ def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> Audi
 
 
 def _audit_alone(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
-    """Check what a continued audit would not miss, because it reads old records from the previous backup."""
+    """Check that a venue could start from this backup alone.
+
+    A continued audit does not show that, because it reads the old records from the previous backup.
+    """
     try:
         return check_startable(venue, backup, log, jobs)
     except HistoryRemovedError as error:
@@ -276,7 +298,7 @@ def _describe_audit(log: History, report: AuditReport, saved: SavedAudit, scope:
 def _extend_digests(
     log: History, earlier: Iterable[Digest], start: PreviousAudit | None, progress: Progress
 ) -> tuple[list[Digest], set[str]]:
-    """Read all new records. Return the digests that can be continued, and the partitions that lack new records."""
+    """Extend the digests over the new records. Return them, and the partitions in which new records are missing."""
     known = {digest.partition: digest for digest in earlier}
     digests, gaps = [], set()
     for name, stored in log.partitions.items():

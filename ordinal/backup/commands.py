@@ -1,9 +1,13 @@
 """`ordinal backup` and `ordinal restore` (docs/venue/backup.md).
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
-backup without one is incomplete. A restore copies it into a data directory or into a cluster, and stores the
-loss of everything after it. chain.py explains how a backup builds on the previous one, previous.py how that is chosen,
-and repair.py what becomes of a damaged one.
+backup without a manifest is incomplete.
+
+A restore copies a backup into a data directory or into a cluster. It also records that everything after the backup has
+been lost.
+
+See chain.py for how a backup builds on the previous one, previous.py for how the previous one is chosen, and repair.py
+for damaged backups.
 """
 
 import asyncio
@@ -158,9 +162,9 @@ def _check_log(backup: Path, source: RestoreSource, manifest: Manifest, progress
 
 
 def _find_contradiction(backup: Path, manifest: Manifest, damaged: Collection[str], progress: Progress) -> str:
-    """Return the key of the manifest that the log contradicts, with the reason, or "". Raises LogError.
+    """Return the manifest key that the backup's log contradicts, with the reason, or "". Raises LogError.
 
-    The checksums alone would accept a backup that lacks a file together with its line in the manifest.
+    Checksums alone are not enough. They would still match if a file had been removed together with its manifest entry.
     """
     if manifest.config not in manifest.files:
         return f"config: {manifest.config} is not among its files"
@@ -190,8 +194,9 @@ def create_backup(
 ) -> BackupReport:
     """Write a backup to a new or empty directory, audit it, and record its time for the monitor.
 
-    `previous` is a backup or a folder of them. Only what it lacks is copied and replayed. `notify` gets a line for
-    each fault that does not fail the backup. Raises CommandError, after removing the files that it has written.
+    `previous` is a backup or a folder of backups. Only the records that the previous backup lacks are copied and
+    replayed. `notify` gets a line for each fault that does not fail the backup. On failure, the written files are
+    removed, and CommandError is raised.
     """
     if venue.jetstream is None:
         _check_data_dir(venue, data_dir)
@@ -220,7 +225,8 @@ def create_backup(
     except LogError as error:
         error_class = UnreachableError if error.retryable else CheckFailedError
         reason = reason_of(error)
-        if venue.jetstream is None and reason.startswith(f"{backup}/"):  # the copy is gone, so name its original
+        # The failed copy has been deleted, so name the venue's own file instead.
+        if venue.jetstream is None and reason.startswith(f"{backup}/"):
             reason = reason.replace(str(backup), str(data_dir), 1)
         raise error_class([reason, *remedies, failed]) from error
     except OSError as error:
@@ -238,7 +244,8 @@ async def record_backup_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[s
         return _save_time([data_dir], now)
     async with open_status_client(observer_config(venue, data_dir)) as client:
         saved = await asyncio.gather(*(client.report_backup(node, now) for node in client.nodes))
-    # Only for a stopped cluster. If just one node is silent, its disk may have stalled, and a write would hang.
+    # Write the files directly only if no node has answered, so that the cluster seems stopped. If just one node is
+    # silent, its disk may have stalled, and a write would hang.
     own = [data_dir / node for node in ("", *client.nodes) if os.path.isdir(run_dir(data_dir / node))]  # noqa: PTH112
     if own and not any(saved):
         return _save_time(own, now)
@@ -302,7 +309,8 @@ def _write_backup(
     config = f"{CONFIG_DIR}/{venue.file.name}"
     copy_file(venue.file, backup / config)
     own_files = {BACKUP_MARKER, AUDIT_FILE, config}
-    if venue.credentials_file is not None:  # the original may be named after the target of a linked config
+    # Name the copy as the copied config expects it. The original's name may differ if the config is a symlink.
+    if venue.credentials_file is not None:
         expected = locate_credentials(backup / config, parse_toml(backup / config).get("venue", {}))
         copy_file(venue.credentials_file, backup / CONFIG_DIR / expected.name)
         own_files.add(f"{CONFIG_DIR}/{expected.name}")
@@ -341,7 +349,7 @@ def _write_backup(
 def _add_parity(
     backup: Path, checksums: Mapping[str, str], previous: PreviousBackup | None, progress: Progress
 ) -> dict[str, str]:
-    """Give each log file a parity file, and return the checksums of those."""
+    """Give each log file a parity file, and return the checksums of the parity files."""
     names, added = list(filter(is_log_file, checksums)), {}
     for count, name in enumerate(names, 1):
         parity = name_parity(name)
@@ -373,7 +381,7 @@ def _verify_copy(
 
 
 def _list_damage_markers(backup: Path) -> set[Path]:
-    """Return the markers of accepted damage, which decide whether an unchanged segment is valid."""
+    """Return the marker files of accepted damage. If they change, an unchanged segment must be verified again."""
     return {marker.relative_to(backup) for marker in backup.rglob(LOSS_MARKERS)}
 
 
@@ -450,10 +458,13 @@ async def _explain_not_durable(venue: Venue, data_dir: Path, copied: History) ->
 def restore_backup(
     venue: Venue, backup: Path, data_dir: Path, attribution: Attribution, progress: Progress
 ) -> RestoreReport:
-    """Restore a backup into a data directory or a cluster's generation that has no log, or complete that restore.
+    """Restore a backup, or complete an interrupted restore.
 
-    The venue records the loss, and enters safe mode. Raises UsageError if nothing may be restored, CheckFailedError if
-    the backup is damaged beyond use or cannot be copied, and UnreachableError if a cluster's servers are unavailable.
+    The target is a data directory or a cluster generation that has no log. The venue records the loss of everything
+    after the backup, and enters safe mode.
+
+    Raises UsageError if the restore is not allowed, CheckFailedError if the backup is damaged beyond use or cannot be
+    copied, and UnreachableError if a cluster's servers are unavailable.
     """
     manifest = load_manifest(backup)
     _check_config(venue, backup, manifest)
@@ -461,7 +472,7 @@ def restore_backup(
     unfilled = []
     with open_restore_source(venue, backup, manifest, progress) as source:
         _check_log(backup, source, manifest, progress)
-        if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
+        if time.time_ns() <= manifest.last_time:  # IDs after a restore are derived from the clock, and must be new
             problem = f"ends at {time_text(manifest.last_time)}, which is ahead of the clock"
             raise UsageError(f"{backup}: {problem}; correct it")
         if venue.jetstream is None:
@@ -473,7 +484,10 @@ def restore_backup(
 
 
 def _check_second_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
-    """Raise UsageError if the venue needs a disk that it cannot write. Return those that it can open without."""
+    """Return the problem of each second disk that cannot be written, by committer.
+
+    Raises UsageError if too few disks remain for `settle_level`.
+    """
     unusable = list_unusable_disks(venue, data_dir)
     for sequencer in venue.processes_running("sequencer"):
         own = [
@@ -481,7 +495,8 @@ def _check_second_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
         ]
         usable_disks = 1 + sum(name not in unusable for name in own)
         if usable_disks < venue.settle_level:
-            find_second_logs(venue, data_dir)  # this refuses an unreadable disk, for which the remedy would not work
+            # This raises its own error for an unreadable disk, for which the remedy below would not work.
+            find_second_logs(venue, data_dir)
             remedy = f"To restore and trade without that disk, set durability.settle_level = {usable_disks}"
             raise UsageError([*unusable.values(), f"Nothing was changed. {remedy}"])
     return unusable
@@ -495,7 +510,7 @@ def _restore_data_dir(
     attribution: Attribution,
     progress: Progress,
 ) -> list[Path]:
-    """Restore the logs of one host, and return the second disks that it has not accepted."""
+    """Restore the logs of one host. Return the second disks that the venue will not use until `fill-disk`."""
     check_own_log(venue, source.directory)
     check_named_data_dir(venue, data_dir)
     check_outside_backups(data_dir)
@@ -530,10 +545,13 @@ def _restore_data_dir(
 
 
 def _accept_second_disks(venue: Venue, data_dir: Path, unusable: Container[str]) -> list[Path]:
-    """Let the next start copy the restored log to the other disks that are mounted. Return the rest. Raises OSError."""
+    """Let the next start copy the restored log to each second disk that is mounted. Raises OSError.
+
+    Returns the directories of the other second disks.
+    """
     unfilled = []
     for committer in venue.processes_running("committer"):
-        retire_disks(data_dir, committer.name)  # one that is mounted later would undo the restore
+        retire_disks(data_dir, committer.name)  # an old disk that is mounted later would otherwise undo the restore
         directory = committer_dir(data_dir, committer)
         if committer.name in unusable or is_same_disk(directory, data_dir):
             unfilled.append(directory)
@@ -582,9 +600,10 @@ def _restore_cluster(
 
 
 def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
-    """Raise ConfigError unless the config is for the backup's venue, and looks for each partition where it is."""
+    """Raise ConfigError unless the config is for the backup's venue, and has each partition in the same place."""
     errors, original = ConfigErrors(venue.file), backup / manifest.config
-    # On one host, the ID decides. A cluster's logs also have the name.
+    # A venue on one host is identified by its ID, if it has one, and may be renamed. A cluster's logs also contain the
+    # name, so it must match.
     if venue.name != manifest.venue and (not venue.id or venue.jetstream is not None):
         errors.add("venue.name", f'"{venue.name}", but {backup} is a backup of "{manifest.venue}"')
     if has_saved_logs(backup) != (venue.jetstream is not None):
@@ -605,7 +624,11 @@ def _check_no_logs(directories: list[Path], remedy: str) -> None:
 
 
 def _check_only_leftovers(backup: Path, data_dir: Path) -> None:
-    """Raise UsageError if a segment has more than the backup's. The operator may have put the real log back."""
+    """Raise UsageError unless the segments in `data_dir` can be the leftovers of an interrupted restore.
+
+    A segment that the backup lacks, or that is longer than the backup's, may mean that the operator has put the real
+    log back.
+    """
     for segment in sorted([*data_dir.glob("log/segment-*.log"), *data_dir.glob(f"{SEQUENCERS}/*/log/segment-*.log")]):
         original = backup / segment.relative_to(data_dir)
         if not original.exists() or segment.stat().st_size > original.stat().st_size:
@@ -626,6 +649,6 @@ def _copy_logs(source: RestoreSource, data_dir: Path, progress: Progress) -> Non
 
 
 def list_changed_files(venue: Venue, manifest: Manifest) -> list[Path]:
-    """Return those of the config and the credentials file that the backup has no identical copy of."""
+    """Return the config file and the credentials file, each only if it differs from the backup's copy."""
     files = filter(None, (venue.file, venue.credentials_file))
     return [file for file in files if hash_file(file) not in manifest.files.values()]

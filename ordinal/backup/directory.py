@@ -1,10 +1,13 @@
 """The directory of a backup that is being written: its creation, its completion, and its removal after a failure.
 
-The manifest begins as a draft, which the command keeps locked and finally renames. A draft that is not locked thus
-marks what a killed command has left. A missing manifest would not do: that backup may have lost it, or may be arriving
-from another machine, and may be the only record of old trades.
+The manifest begins as a draft file. The command keeps the draft locked, and renames it when the backup is complete. So
+an unlocked draft shows that the command was killed, and that its files can be removed.
 
-Files are removed through a descriptor of the directory, because its path may come to lead to the venue's log.
+A missing manifest alone is no reason to remove a backup. The backup may have lost its manifest, or may still be
+arriving from another machine, and it may be the only record of old trades.
+
+Files are removed through an open descriptor of the directory, not by path. The path could be changed meanwhile, for
+example by a symlink, to lead to the venue's own log.
 """
 
 import fcntl
@@ -31,13 +34,13 @@ from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 _DRAFT = f"{MANIFEST_FILE}.new"
 _FREE_PREFIX = "backup"
-"""No name that a venue uses in its data directory begins with this."""
+"""The prefix of the names that backups may use inside a data directory. The venue's own files never have it."""
 _POOL_TOLERANCE = 0.01
-"""File systems whose free space differs by less than this share are taken for volumes of one pool."""
+"""The relative difference in free space below which two file systems are assumed to share one storage pool."""
 
 
 def prepare_target(venue: Venue, data_dir: Path, backup: Path) -> None:
-    """Raise UsageError unless a backup can be written to a directory. Remove what a killed one has left there."""
+    """Raise UsageError unless a backup can be written to a directory. Remove the files of a killed backup there."""
     try:
         if outer := next(filter(is_backup, backup.resolve().parents), None):
             raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
@@ -56,7 +59,7 @@ def prepare_target(venue: Venue, data_dir: Path, backup: Path) -> None:
 
 
 def _check_name_is_free(venue: Venue, data_dir: Path, backup: Path) -> None:
-    """Raise UsageError if a backup would add an entry to a data directory that the venue could take for its own."""
+    """Raise UsageError if a backup inside a data directory would take a name that the venue may need."""
     data_dirs = {(data_dir / node).resolve() for node in ("", *venue.nodes)}
     for path in (backup.resolve(), *backup.resolve().parents):
         if path.parent in data_dirs and not path.exists() and not path.name.startswith(_FREE_PREFIX):
@@ -82,7 +85,8 @@ def _open_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[int]:
 def begin_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[None]:
     """Prepare a new or empty directory, and remove the backup's files on exit unless it is complete.
 
-    Meanwhile, `create_file` leaves the venue its free space. Raises CommandError or OSError.
+    Within the context, `create_file` fails rather than use up the free space that the venue needs. Raises CommandError
+    or OSError.
     """
     with ExitStack() as stack:
         try:
@@ -99,13 +103,15 @@ def begin_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[None]:
             raise UsageError(f"{problem}; allowed: a new or empty directory") from error
         stack.callback(os.close, draft)
         stack.callback(_remove_unfinished, directory)
-        with suppress(OSError):  # without a lock, the draft stays empty, and no other command removes it
+        # A non-empty draft shows that it has been locked. If locking fails, the draft stays empty, and no other command
+        # removes this backup.
+        with suppress(OSError):
             fcntl.flock(draft, fcntl.LOCK_EX)
             os.write(draft, b"\n")
         sync_file(draft)
         with os.fdopen(_create_in(directory, BACKUP_MARKER), "wb") as marker:
             sync_file(marker.fileno())
-        sync_file(directory)  # no log may be there without the marker
+        sync_file(directory)  # the marker must be durable before any log file, or a venue could start here
         yield
 
 
@@ -141,7 +147,8 @@ def _remove_killed_backup(venue: Venue, data_dir: Path, backup: Path) -> bool:
         os.fdopen(os.open(_DRAFT, os.O_RDWR | os.O_NOFOLLOW, dir_fd=directory), "r+b", buffering=0) as draft,
     ):
         fcntl.flock(draft, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        was_locked = os.fstat(draft.fileno()).st_size > 0  # an empty draft may be about to be locked
+        # An empty draft may belong to a command that is about to lock it.
+        was_locked = os.fstat(draft.fileno()).st_size > 0
         return was_locked and BACKUP_MARKER in _list_names(directory) and _remove_unfinished(directory)
     return False
 
@@ -166,7 +173,7 @@ def _remove_unfinished(directory: int) -> bool:
         for name in ("log", SEQUENCERS, SAVED_LOGS, PARITY_DIR, CONFIG_DIR):
             if name in present:
                 shutil.rmtree(name, dir_fd=directory)
-        sync_file(directory)  # no log may be there without the marker
+        sync_file(directory)  # the logs must be gone before the marker is, or a venue could start here
         for name in (AUDIT_FILE, CHECK_FILE, BACKUP_MARKER, _DRAFT):
             if name in present:
                 os.unlink(name, dir_fd=directory)
@@ -191,7 +198,7 @@ def list_log_dirs(venue: Venue, data_dir: Path) -> list[Path]:
 
 
 def choose_reserve(venue: Venue, data_dir: Path, backup: Path) -> int:
-    """Return the bytes to leave free on a backup's disk. They are 0 only if the venue is known to use other disks."""
+    """Return the bytes to leave free on a backup's disk, or 0 if the venue is known not to use that disk."""
     used = list_log_dirs(venue, data_dir)
     if used and not any(_shares_space(backup, directory) for directory in used):
         return 0

@@ -19,7 +19,10 @@ from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MANIFEST_FILE = "manifest.json"
 CHECK_FILE = "manifest.check"
-"""Has a checksum of the manifest. It is a listed file and not a key, because earlier releases reject unknown keys."""
+"""The file with the checksum of the manifest.
+
+The checksum is not a key of the manifest, because earlier releases reject unknown keys.
+"""
 AUDIT_FILE = "audit.json"
 CONFIG_DIR = "config"
 """The subdirectory of a backup that holds the config and the credentials file."""
@@ -36,9 +39,10 @@ _HEAD_BYTES = 4096
 class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Describes a verified backup. Paths are relative to its directory.
 
-    `last_time` is the sequencing time of the last record. `partitions` gives the directory of the
-    sequencer that holds each partition, or that of a cluster's saved logs. `has_all_history` is False if old records
-    were removed or lost, so that an audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
+    - `last_time` is the sequencing time of the last record.
+    - `partitions` gives the directory with each partition's log: that of its sequencer, or of a cluster's saved logs.
+    - `has_all_history` is False if old records were removed or lost. An audit must then start at the checkpoints.
+    - `files` gives the SHA-256 of every other file.
     """
 
     venue: str
@@ -50,7 +54,7 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def compute_check(manifest: Manifest) -> bytes:
-    """Return the contents of CHECK_FILE, which cover everything in a manifest except the entry of that file."""
+    """Return the contents of CHECK_FILE: a checksum of the whole manifest, except the entry for CHECK_FILE itself."""
     files = {name: checksum for name, checksum in manifest.files.items() if name != CHECK_FILE}
     content = msgspec.json.encode(msgspec.structs.replace(manifest, files=files), order="sorted")
     return f"{hashlib.sha256(content).hexdigest()}\n".encode()
@@ -88,7 +92,8 @@ def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Cont
 def read_times(backup: Path) -> tuple[UtcNs, UtcNs] | None:
     """Return the times of a backup's last record and of its completion, or None if the directory is not a backup.
 
-    Without a readable manifest, both are the time at which it was begun. The long list of files is not read.
+    Without a readable manifest, both are the time at which the backup was begun. Only the start of the manifest is
+    read, because its list of files is long.
     """
     path = backup / MANIFEST_FILE
     with suppress(OSError):
@@ -103,9 +108,9 @@ def read_times(backup: Path) -> tuple[UtcNs, UtcNs] | None:
 
 
 def load_manifest(backup: Path) -> Manifest:
-    """Return a backup's manifest, unless the backup has a log file that it does not list. Other files do no harm.
+    """Load and check a backup's manifest. It must list every log file in the backup, but other files are ignored.
 
-    Raises UsageError if the directory is not a backup, and otherwise CheckFailedError.
+    Raises UsageError if the directory is not a backup, and CheckFailedError for any other problem.
     """
     path = backup / MANIFEST_FILE
     try:
@@ -126,7 +131,7 @@ def load_manifest(backup: Path) -> Manifest:
     problems = [f"{backup / name}: not in the manifest; remove it" for name in unlisted]
     outside = (name for name in manifest.files if name.startswith("/") or ".." in name.split("/"))
     problems += (f"{path}: files: {name} is outside the backup; {OTHER_BACKUP}" for name in outside)
-    # The checksums, and so a restore, would leave out the files behind a link.
+    # Refuse symlinks to directories. The files behind them would get no checksums, so a restore would omit them.
     links = (entry for pattern in _LOG_DIRS for entry in backup.glob(pattern) if entry.is_symlink() and entry.is_dir())
     problems += (f"{link}: is a link to a directory; {OTHER_BACKUP}" for link in links)
     if problems:

@@ -1,8 +1,14 @@
 """`ordinal move`: continues a venue under another config, and loses nothing (docs/venue/move.md, decision 275).
 
-A move has three stages. It **copies** the log, which it may do while the venue trades. It **retires** the old log, once
-the copy has every record. It then **completes** the copy, which only now can open. Until the second stage the old venue
-is usable, and from then on the same command completes the move.
+A move has three stages:
+
+1. It **copies** the log. The venue may still be trading.
+2. It **retires** the old log, once the copy has every record.
+3. It **completes** the copy. Only then can a venue start on the copy.
+
+If the move fails before stage 2, the old venue is still usable. If it fails later, repeating the command completes it.
+
+A *note* (MoveNote) marks both an incomplete copy and a retired log. Its ID ties the two together.
 """
 
 import asyncio
@@ -40,9 +46,9 @@ from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.node import lock_data_dir
 
 _NICENESS = 19
-"""While the venue trades, the copy gets only the CPU time that is left."""
+"""The nice value of `--prepare`. It is the lowest priority, so that the copy does not slow the running venue."""
 _ATTEMPTS = 5
-"""How often a round is begun if retention keeps overtaking it."""
+"""The number of attempts at a round of copying, if retention keeps removing records before they are copied."""
 
 
 def prepare_move(old: Deployment, new: Deployment, progress: Progress) -> list[str]:
@@ -62,7 +68,7 @@ def prepare_move(old: Deployment, new: Deployment, progress: Progress) -> list[s
 
 
 def move_venue(old: Deployment, new: Deployment, progress: Progress) -> list[str]:
-    """Move a stopped venue, or do the rest of that. Return the lines to print. Raises as `prepare_move` does."""
+    """Move a stopped venue, or finish an interrupted move. Return the lines to print. Raises as `prepare_move`."""
     move = _Move(old, new, progress)
     with move.explain_failure():
         move.check()
@@ -90,7 +96,7 @@ class _Move:
 
     @contextmanager
     def explain_failure(self) -> Iterator[None]:
-        """Turn every failure into a CommandError that ends with the state in which it leaves the venue."""
+        """Turn every failure into a CommandError whose last line says whether the old venue is still usable."""
         try:
             yield
         except (CommandError, LogError, OSError, KeyboardInterrupt) as error:
@@ -153,7 +159,7 @@ class _Move:
         self._is_retirement_known = True
 
     def _check_already_moved(self, retirement: MoveNote, note: MoveNote | None) -> None:
-        """Raise UsageError unless this command has already completed the move that has retired the old log."""
+        """Given that the old log is retired, raise UsageError unless it was moved completely to this destination."""
         if retirement.destination != self._destination:
             raise UsageError(f"{self._old.venue.file}: the venue has moved to {retirement.destination}; use that")
         if note is not None or not self._copy.find_log():
@@ -177,7 +183,8 @@ class _Move:
         with self._hold_copy() as found:
             mover = LogMover(self._copy, self._claim_copy(found), self._progress, self._check_all_disks)
             total = latest = self._copy_durable(mover)
-            # Each round copies what was sequenced during the previous one, so this ends when that no longer halves.
+            # Each round copies what was sequenced during the previous round. Stop once a round is more than half as
+            # large as the previous one, because further rounds would gain little.
             while latest:
                 earlier, latest = latest, self._copy_durable(mover)
                 total += latest
@@ -201,9 +208,11 @@ class _Move:
             if self._retirement is None:
                 self._check_still_prepared(note, history)
                 mover.copy_round(history, _limit_ends(history, None))
-                list_start_records(self._old, self._new.venue, history)  # to fail while that is harmless
+                # A dry run, so that any error is raised before the old log is retired.
+                list_start_records(self._old, self._new.venue, history)
             self._retire(note)
-            history.refresh()  # a node may have been started since the check, and only now can the log no longer grow
+            # Copy once more. A node may have been started since the check, and the log could grow until it was retired.
+            history.refresh()
             mover.copy_round(history, _limit_ends(history, None), is_retired=True)
             added = list_start_records(self._old, self._new.venue, history)
             mover.complete(history, added.payloads, time.time_ns())
@@ -222,7 +231,10 @@ class _Move:
 
     @contextmanager
     def _hold_stopped(self) -> Iterator[None]:
-        """Check that the old venue is stopped. On one host, also keep it from starting; a cluster is sealed later."""
+        """Check that the old venue is stopped. On one host, also take its lock, so that it cannot start.
+
+        A cluster has no such lock. Its logs are sealed later, when they are retired.
+        """
         venue, data_dir = self._old.venue, self._old.data_dir
         if not asyncio.run(explain_stop(venue, data_dir)):
             what = "its nodes, but not its NATS servers" if venue.nodes else "it"
@@ -240,7 +252,7 @@ class _Move:
             yield self._copy.load_note()
 
     def _claim_copy(self, note: MoveNote | None) -> MoveNote:
-        """Store the note of a copy in every place that the new config has now. Without one, begin a copy."""
+        """Save the copy's note with each log of the new config. If `note` is None, begin a new copy."""
         if note is None:
             if log := self._copy.find_log():
                 problem = "has a venue's data, which a move never overwrites"
@@ -263,7 +275,10 @@ class _Move:
         raise CheckFailedError(f"{problem}; raise limits.history_s, or stop the venue first")
 
     def _check_still_prepared(self, note: MoveNote, history: History) -> None:
-        """Raise UsageError if a prepared copy would begin again, which the operator does not expect of an outage."""
+        """Raise UsageError if a prepared copy would have to start over.
+
+        The venue is stopped at this point, and the operator expects only a short outage.
+        """
         if note.verified is not None and (added := history.partitions.keys() - note.verified.keys()):
             problem = f"lacks the new partition {min(added)}, so the whole history must be copied again"
             raise UsageError(f"{self._destination}: {problem}; start the venue, and use --prepare")

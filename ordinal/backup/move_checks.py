@@ -35,7 +35,7 @@ def check_configs(old: Venue, new: Venue) -> None:
 
 
 def _check_no_disk_omitted(old: Deployment) -> None:
-    """Raise ConfigError if the last start has used a second disk that the config lacks. It would not be retired."""
+    """Raise ConfigError if the config omits a second disk of the last start. The move would not retire that disk."""
     started = None if old.venue.nodes else load_deployment(old.data_dir)
     used = [] if started is None else list_committer_dirs(started.venue, old.data_dir)
     configured = {directory.resolve() for directory in list_committer_dirs(old.venue, old.data_dir)}
@@ -46,7 +46,7 @@ def _check_no_disk_omitted(old: Deployment) -> None:
 
 
 def _check_credentials(old: Venue, new: Venue) -> None:
-    """Raise ConfigError if the first start would revoke a token or change a password, as its credentials file says."""
+    """Raise ConfigError if the new credentials file lacks or changes a token or a password of the old one."""
     errors = ConfigErrors(new.credentials_file or new.file)
     keys = [f"tokens.{token.name}" for sha256, token in old.tokens.items() if new.tokens.get(sha256) != token]
     keys += (f"passwords.{name}" for name, it in old.password_hashes.items() if new.password_hashes.get(name) != it)
@@ -74,7 +74,7 @@ def check_log_fits(old: Deployment, new: Venue, history: MovableHistory) -> None
 
 
 def _check_has_started(old: Deployment, state: VenueState) -> None:
-    """Raise UsageError if the venue has something that only a start puts into its log."""
+    """Raise UsageError if the log is incomplete until the next start: the venue is new, or safe mode is pending."""
     remedy = "start the venue once, and repeat the move"
     if state.is_new:
         raise UsageError(f"{old.venue.file}: the venue has never opened; start the new config instead, or {remedy}")

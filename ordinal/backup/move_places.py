@@ -1,4 +1,4 @@
-"""The two ends of a move: what each engine needs from a config to serve as the source, or as the copy."""
+"""Opens the source and the destination of a move from their configs, on either engine."""
 
 import time
 from dataclasses import replace
@@ -44,7 +44,7 @@ def open_copy(new: Deployment) -> LogCopy:
 
 
 def describe_destination(new: Deployment) -> str:
-    """Return the config and the place of a venue, for an operator who finds its old log retired."""
+    """Return the new config and its location, as shown to an operator who tries to use the retired log."""
     cluster = new.venue.jetstream
     place = f"data in {new.data_dir.resolve()}" if cluster is None else f"generation {cluster.generation}"
     return printable(f"{new.venue.file.resolve()} ({place})")
@@ -57,10 +57,10 @@ def list_directories(deployment: Deployment) -> list[Path]:
 
 
 def list_shared_directories(old: Deployment, new: Deployment) -> list[Path]:
-    """Return the old venue's directories on whose disks the copy may grow. Raises OSError."""
+    """Return the old venue's directories that may share a disk with the copy. Raises OSError."""
     if new.venue.jetstream is None:
         return [it for it in list_directories(old) if any(is_same_disk(it, other) for other in list_directories(new))]
-    # The config does not say where a server keeps its store.
+    # The config does not say where a NATS server keeps its store, so assume that it may be on any local disk.
     has_server_here = any(is_this_host(node.host) for node in new.venue.server_nodes.values())
     return list_directories(old) if has_server_here else []
 

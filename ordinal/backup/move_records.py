@@ -1,7 +1,10 @@
-"""The records that a move appends to its copy, so that it has the effects of a restart (decision 275).
+"""The records that a move appends to its copy, so that the move has the effects of a restart (decision 275).
 
-A start of one host draws these conclusions from its files, or from knowing that nothing else is running. A cluster's
-start can do neither. Each record is harmless if it is repeated, as it is after an interruption.
+When a venue on one host starts, it learns things from its files, such as pending commands. It also knows that there has
+been an outage, because nothing else is running. A starting cluster node knows neither. So the move states these facts
+in the log.
+
+Each record is idempotent, because an interrupted move appends it again.
 """
 
 from collections import defaultdict
@@ -41,17 +44,17 @@ _NOT_JOURNALS = (BINDING_STREAM, f"{passwords.STREAMS}*", venue_time.STREAM)
 
 @dataclass(frozen=True, slots=True)
 class StartRecords:
-    """The payloads by partition and stream, and what the operator should know of them."""
+    """The payloads to append, by partition and stream, and the notices about them for the operator."""
 
     payloads: defaultdict[tuple[str, str], list[bytes]] = field(default_factory=lambda: defaultdict(list))
     notices: list[str] = field(default_factory=list)
 
 
 def list_start_records(old: Deployment, new: Venue, history: MovableHistory) -> StartRecords:
-    """Return what must follow the history of a stopped venue. Raises CheckFailedError, LogError or OSError."""
+    """Return the records to append to a stopped venue's history. Raises CheckFailedError, LogError or OSError."""
     records = StartRecords()
     for name in select_by_ticks(history.partitions, Ticks.CLOCK):
-        if (stored := history.partitions[name]).end:  # the decoders restart their grace periods
+        if (stored := history.partitions[name]).end:  # a new epoch makes the decoders restart their grace periods
             outage = epochs.EpochBegan(name, stored.epoch + 1, stored.end, ())
             records.payloads[name, epochs.STREAM].append(encode(outage))
     for activation in list_activations(new, history):
@@ -64,7 +67,7 @@ def list_start_records(old: Deployment, new: Venue, history: MovableHistory) -> 
 
 
 def _mark_journals(records: StartRecords, history: MovableHistory) -> None:
-    """Add a record for each session whose last journal records a crash may have lost."""
+    """Add a record that marks a session's journal as possibly incomplete, if a crash may have lost its end."""
     for stream, end in history.partitions[SESSION].stream_ends.items():
         if end and not matches_any(stream, _NOT_JOURNALS):
             tail = history.read_payloads(SESSION, stream, find_journal_tail(end), end)
@@ -89,9 +92,10 @@ def _add_pending_commands(records: StartRecords, history: MovableHistory, data_d
 
 
 def _pass_on_token_controls(records: StartRecords, history: MovableHistory, old: Venue, new: Venue) -> None:
-    """Disable or kill a token's sessions on the new monitors, if one of its sessions on the old ones is.
+    """Carry the disabling and the kill switches of member API sessions over to the new monitors.
 
-    A token has a session for each monitor (decision 138), so it would otherwise be free again under another name.
+    A token has one session for each monitor (decision 138). A new monitor gives it a session with a new name, which
+    would otherwise be free to trade.
     """
     state = PlanLogFold().extend(record.payload for record in history.stream_records(COMMAND, plans.STREAM))
     successors = {

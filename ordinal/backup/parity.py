@@ -1,7 +1,8 @@
 """Repairs a damaged file of a backup from its parity file (decision 265).
 
-A file is divided into stripes. Its parity file has its size, the CRC-32 of each stripe, and the XOR of all stripes.
-The CRCs locate a damaged stripe, which is then the XOR of the parity and the other stripes.
+A file is divided into stripes. The parity file holds the file's size, the CRC-32 of each stripe, and the XOR of all
+stripes. The CRCs show which stripe is damaged. As in RAID 5, that stripe is rebuilt as the XOR of the parity and the
+other stripes. So only one stripe per file can be repaired.
 """
 
 import hashlib
@@ -16,7 +17,10 @@ from exchange.runtime.files import sync_file
 
 PARITY_DIR = "parity"
 STRIPE_BYTES = 64 * 1024
-"""A multiple of every sector size, so that a bad sector lies in one stripe. It is a part of the format."""
+"""The size of a stripe. It is part of the file format.
+
+It is a multiple of every sector size, so that a bad sector damages only one stripe.
+"""
 _SIZE, _CRC = struct.Struct("<Q"), struct.Struct("<I")
 
 
@@ -56,7 +60,7 @@ def read_stripes(path: Path, size: int) -> Iterator[bytes]:
 def repair_file(path: Path, parity: bytes, checksum: str) -> bool:
     """Rewrite the damaged stripe of a file, given its intact parity file. Raises OSError.
 
-    Returns False, and writes nothing, unless that gives the file the SHA-256 `checksum`.
+    Returns False, and writes nothing, unless the repaired file would have the SHA-256 `checksum`.
     """
     (size,) = _SIZE.unpack_from(parity)
     xor_start = len(parity) - min(size, STRIPE_BYTES)
@@ -79,6 +83,6 @@ def repair_file(path: Path, parity: bytes, checksum: str) -> bool:
         for number, stripe in repaired.items():
             file.seek(number * STRIPE_BYTES)
             file.write(stripe)
-        file.truncate(size)  # the file may have lost nothing but zeros at its end
+        file.truncate(size)  # also extends a file that has lost only trailing zeros
         sync_file(file.fileno())
     return True

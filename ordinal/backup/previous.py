@@ -1,8 +1,8 @@
-"""Chooses the backup that a new one continues, so that one bad night does not fail the later ones.
+"""Chooses the backup that a new one builds on, so that one damaged backup does not make all later ones fail.
 
-Most files of the previous backup are not read beforehand, so their damage can show as any error of the new backup.
-All of them are therefore checked after an error. If they are intact, the error stands: trying an earlier backup could
-hide a forged record.
+Most files of the previous backup are not checked in advance. Damage to them can therefore surface as any kind of error
+in the new backup. So after an error, all files of the previous backup are checked. If they are intact, the error is
+reported. Falling back to an earlier backup could then hide a forged record.
 """
 
 import errno
@@ -45,14 +45,14 @@ from ordinal.history.venue_log import observer_config, read_log
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MAX_FULL_CHECKS = 3
-"""How many of a folder's backups are read in full after an error. Then a full backup is the cheaper way."""
+"""The maximum number of backups that are checked in full after errors. Beyond that, a full backup is cheaper."""
 
 Write = Callable[[PreviousBackup | None, Sequence[str]], BackupReport]
-"""Writes the new backup, given the previous one and further lines of what is not proved."""
+"""Writes the new backup. It gets the previous backup, if any, and NOT PROVED lines to add to the audit's."""
 
 
 class _UnrelatedError(UsageError):
-    """A backup is of another venue, or a recorded loss has abandoned its last records."""
+    """A backup is of another venue, or a restore or an accepted loss has since discarded its last records."""
 
 
 class _DivergedError(UsageError):
@@ -71,9 +71,10 @@ def is_folder(previous: Path, backup: Path) -> bool:
 
 
 class Continuation:
-    """Calls `write` with a previous backup. The methods raise CommandError, LogError or OSError.
+    """Chooses and checks the previous backup, and calls `write` with it.
 
-    `notify` gets a line for each thing that is repaired or skipped.
+    `notify` gets a line for each file or backup that is repaired or skipped. The methods raise CommandError, LogError
+    or OSError.
     """
 
     def __init__(
@@ -125,7 +126,7 @@ class Continuation:
         return self._write_after(directory, repaired)
 
     def _check_mounted(self, folder: Path) -> None:
-        """Refuse or warn if a folder may lack backups only because its disk is not mounted."""
+        """For a folder without backups, refuse or warn if the reason may be that its disk is not mounted."""
         needed = folder if folder.is_symlink() else folder.parent
         if not needed.is_dir():
             raise UsageError(f"{folder}: {needed.resolve()} does not exist; mount its disk, or create it")
@@ -134,7 +135,7 @@ class Continuation:
             self._notify(f"warning: {folder}: {problem}; unless the folder is new, check that its disk is mounted")
 
     def _skip_damaged(self, directory: Path, damage: CommandError) -> None:
-        """Report a damaged backup. Its log, if that can be opened, still shows whether the venue has gone back."""
+        """Report a damaged backup. If its log can be opened, still check that the venue's log continues it."""
         self._notify(f"skipped {damage.lines[0]}")
         config = f"{CONFIG_DIR}/{self._venue.file.name}"
         try:
@@ -149,13 +150,16 @@ class Continuation:
         self._not_proved.append(f"NOT PROVED: {problem}; keep that backup")
 
     def _list_newest_first(self, folder: Path) -> list[Path]:
-        """Order by the last record, because a name can be anything, and a copy of the folder has new file times."""
+        """Return a folder's backups, ordered by the time of their last record.
+
+        Names and file times are unreliable: a name can be anything, and copying the folder changes the file times.
+        """
         times = {it: found for it in folder.glob("*") if (found := read_times(it)) is not None}
         now = max(time.time_ns(), _find_last_time(self._live))
 
         def rank(directory: Path) -> tuple[bool, UtcNs, int]:
             last_time, written = times[directory]
-            # A backup from a day with a wrong clock must not stay the newest.
+            # Rank a backup last if its time is in the future. After a wrong clock, it would otherwise stay the newest.
             return last_time <= now, last_time, written
 
         return sorted(times, key=rank, reverse=True)
@@ -168,9 +172,10 @@ class Continuation:
         return False
 
     def _repair(self, directory: Path, manifest: Manifest) -> Manifest | None:
-        """Check and repair all files of a backup. Return the manifest of the usable ones, or None if all were intact.
+        """Check and repair all files of a backup. Return a manifest of the usable files, or None if all were intact.
 
-        Raises _DamagedError if a file remains damaged, other than a parity file, which the new backup can compute.
+        Raises _DamagedError if a file remains damaged. Parity files are exempt, because the new backup can recompute
+        them.
         """
         self._full_checks += 1
         try:
@@ -206,14 +211,14 @@ class Continuation:
         return self._write(previous, self._not_proved)
 
     def _has_moved_since(self, directory: Path) -> bool:
-        """Return whether a move has rewritten the log's files since a backup. Between two clusters, none does."""
+        """Return whether a move has rewritten the log's files since a backup. A move between two clusters does not."""
         is_cluster = self._venue.jetstream is not None
         if is_cluster or has_saved_logs(directory):
             return is_cluster != has_saved_logs(directory)
         return not has_same_origin(directory, self._data_dir)
 
     def _verify_digests(self, previous: PreviousBackup) -> None:
-        """Raise CheckFailedError if an audited record has changed. This takes the place of comparing the files."""
+        """Raise CheckFailedError if an audited record has changed. After a move, only digests can be compared."""
         for digest in previous.audit.digests:
             with suppress(HistoryRemovedError):  # the full backup says that it lacks old records
                 if extend_digest(self._live, begin_digest(digest.partition), End(digest.end), self._progress) != digest:
@@ -224,7 +229,8 @@ class Continuation:
         """Return the log of a backup, after checking that the venue's log continues it."""
         option, saved_id = f"--previous {directory}", read_venue_key(directory / config, "id")
         identities = [(saved_id, self._venue.id)]
-        if not saved_id or not self._venue.id or self._venue.jetstream is not None:  # a cluster's logs have the name
+        # The names must match too if an ID is missing, or in a cluster, whose logs contain the name.
+        if not saved_id or not self._venue.id or self._venue.jetstream is not None:
             identities.insert(0, (venue_name, self._venue.name))
         for saved, own in identities:
             if saved and own and saved != own:
@@ -241,7 +247,10 @@ class Continuation:
         return log
 
     def _open(self, directory: Path, manifest: Manifest) -> PreviousBackup | None:
-        """Check that the venue's log continues a backup. Return None for one whose audit another release has run."""
+        """Open a backup, after checking that the venue's log continues it.
+
+        Returns None if the backup has no audit result that this release can read.
+        """
         log = self._open_log(directory, manifest.venue, manifest.config)
         if not is_backup(directory):
             raise _DamagedError(f"{directory / BACKUP_MARKER}: missing; {PREVIOUS_REMEDY}")

@@ -1,8 +1,10 @@
-"""Makes a damaged backup usable, because the others of its chain may share the damage (decision 265).
+"""Repairs a damaged backup (decision 265).
 
-A restore never writes to the backup. It reads a temporary directory with links to the intact files and corrected
-copies of the others. What parity cannot repair is treated as in a live venue's log: an index is rebuilt, and damaged
-old records are left for the operator to replace or accept.
+Using another backup may not help, because the backups of a chain share files through hard links.
+
+A restore never writes to the backup. It reads from a temporary directory, which has links to the intact files and
+repaired copies of the others. Damage that parity cannot repair is treated as in a live venue's log: an index is
+rebuilt, and damaged old records are left for the operator to replace or accept.
 """
 
 import hashlib
@@ -44,10 +46,12 @@ class RestoreSource(NamedTuple):
 def repair_in_place(
     backup: Path, checksums: Mapping[str, str], damaged: Collection[str], live_dirs: Iterable[Path]
 ) -> list[str]:
-    """Give damaged log and parity files their original bytes, in all backups that share them. Return the repaired.
+    """Repair damaged log and parity files in place, and return the names of the repaired ones. Raises OSError.
 
-    The manifest's author chooses these bytes, and the command may run as root. So nothing is written to the backup of
-    another user, through a symbolic link, or to a file that is also in one of the venue's `live_dirs`. Raises OSError.
+    This also repairs every backup that shares a file through a hard link.
+
+    Whoever wrote the backup controls the bytes that are written, and the command may run as root. So nothing is written
+    to another user's backup, through a symbolic link, or to a file that is also in one of the venue's `live_dirs`.
     """
     backup = backup.resolve()
     if backup.stat().st_uid != os.geteuid():
@@ -115,7 +119,7 @@ def open_restore_source(venue: Venue, backup: Path, manifest: Manifest, progress
 
 
 def _fill(source: RestoreSource, backup: Path, manifest: Manifest, problems: Mapping[str, str]) -> list[str]:
-    """Link the intact log files, and copy the others. Return those that their parity does not repair."""
+    """Fill `source` with links to the intact log files and repaired copies of the rest. Return the unrepaired ones."""
     unrepaired = []
     for name, checksum in source.checksums.items():
         original, target, parity = backup / name, source.directory / name, name_parity(name)
@@ -134,7 +138,10 @@ def _fill(source: RestoreSource, backup: Path, manifest: Manifest, problems: Map
 
 
 def _salvage(venue: Venue, source: RestoreSource, backup: Path, problems: Mapping[str, str]) -> None:
-    """Apply a live venue's rules to the files with `problems`. Raises CheckFailedError or OSError."""
+    """Handle the files that parity could not repair. Raises CheckFailedError or OSError.
+
+    An index is rebuilt. A damaged segment is kept, provided that a venue could still start with it.
+    """
     try:
         for name, problem in problems.items():
             if salvage_log_file(source.directory / name):
