@@ -1,7 +1,7 @@
 """`ordinal book`: an instrument's order book, now or as of any position of its partition.
 
-The matchers of a running venue report the present book. For any other, a matcher replays the partition from the nearest
-checkpoint, as it does at start-up.
+The present book of a running venue comes from its matchers. Any other book is rebuilt by replaying the partition from
+the nearest checkpoint, as a matcher does at start-up.
 """
 
 import asyncio
@@ -89,7 +89,8 @@ async def ask_matchers(
             except (OSError, ValueError):
                 continue
             position = book.view.position
-            # A matcher is not woken by records that it does not read, such as its own output.
+            # A matcher's position does not advance over records that it does not read, such as its own output. So the
+            # book is too old only if there is unread input below `end`.
             if position < end and next(log.runs(partition, Position(position), end, reads), None) is not None:
                 continue
             if await _wait_until_durable(PartitionPoller(client, config), config, partition, book):
@@ -100,7 +101,7 @@ async def ask_matchers(
 async def _wait_until_durable(
     poller: PartitionPoller, config: ProcessConfig, partition: str, book: PresentBook
 ) -> bool:
-    """Return True once no crash can undo a book (architecture, rule 3), or False if that is not soon."""
+    """Wait until no crash can undo a book (architecture, rule 3). Return False on a timeout or a new epoch."""
     if select_engine(config).stores_only_durable:
         return True
     for _ in range(_DURABILITY_POLLS):

@@ -1,7 +1,7 @@
 """Finds the effects of given input records, without reading the history between or after them.
 
-The tape, the user streams and the trades that the ledger receives are all in the order of their causes. A binary search
-therefore finds an effect, however late its decoder wrote it, and the first effect of a later cause ends the search.
+The tape, the user streams and the ledger's input of trades are all sorted by cause. So a binary search finds an effect,
+however late its decoder wrote it. Reading then stops at the first effect of a later cause.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -20,18 +20,18 @@ from exchange.streams.api import History, RecordsLostError
 from exchange.streams.search import find_first
 
 NEAR_POSITIONS = 16_000
-"""Up to this distance, it is cheaper to read on than to search again."""
+"""The largest gap, in positions, across which it is cheaper to keep reading than to start a new binary search."""
 MIN_WINDOW = 1_000
 _WINDOW_NS = 60 * SECOND_NS
 
 
 def encode_needle(identifier: int | str) -> bytes:
-    """Return the bytes with which a value appears inside a payload."""
+    """Return a value as it is encoded inside a payload, for use as a search pattern."""
     return encode((identifier,))[1:]
 
 
 def find_window_end(log: History, partition: str, first: int, end: End) -> End:
-    """Return the end of the records soon after `first`: those of a minute, but from MIN_WINDOW to NEAR_POSITIONS."""
+    """Return the end of a window from `first` that covers about a minute, within MIN_WINDOW to NEAR_POSITIONS."""
 
     def read_time(position: int) -> int:
         record = next(log.records(partition, Position(position)), None)
@@ -51,9 +51,10 @@ def read_effects(log: History, partition: str, stream: str, causes: Collection[i
 
 
 def find_amendment(log: History, partition: str, command: int) -> tuple[Record, trade_tape.TradeAmended] | None:
-    """Return the bust or correction that the command at a position has caused, as stored and decoded. Raises LogError.
+    """Return the bust or correction that the command at position `command` caused, both as a record and decoded.
 
     The result is None if the matcher has rejected the command or has yet to answer, or if the answer was removed.
+    Raises LogError.
     """
     for record in read_effects(log, partition, trade_tape.STREAM, {command}, log.partitions[partition].end):
         if isinstance(event := trade_tape.decode_tape(record.payload), trade_tape.TradeAmended):
@@ -64,9 +65,10 @@ def find_amendment(log: History, partition: str, command: int) -> tuple[Record, 
 def read_bookings(
     log: History, partition: str, trades: Collection[tuple[int, int]], causes: Collection[int], end: End
 ) -> Iterator[tuple[Record, Transaction]]:
-    """Yield the ledger's transactions below `end` of a symbol partition's trades, in order. Raises LogError.
+    """Yield the ledger transactions that booked some trades of a symbol partition, in order. Raises LogError.
 
-    `trades` has the cause and the number of each. `causes` are those of the trades, and of their busts and corrections.
+    `trades` has the cause and the number of each trade. `causes` has the causes of the trades, and of their busts and
+    corrections. The clearing partition is read only below `end`.
     """
     source = trades_stream(partition)
     inputs: dict[int, tuple[int, bytes]] = {}
@@ -97,7 +99,7 @@ def _group_near(positions: Iterable[int]) -> list[list[int]]:
 def _read_around(
     log: History, partition: str, stream: str, causes: Iterable[int]
 ) -> Iterator[tuple[Record, int | None]]:
-    """Yield the parts of a stream in which the effects of `causes` must be, as `_read_with_causes` does."""
+    """Yield (record, cause) pairs from the parts of a stream that can contain the effects of `causes`."""
 
     def find_start(wanted: int) -> int:
         def is_reached(position: int) -> bool:
@@ -114,11 +116,12 @@ def _read_around(
 
 
 def _read_with_causes(log: History, partition: str, stream: str, first: int) -> Iterator[tuple[Record, int | None]]:
-    """Yield a stream's records with their causes, or None for one that states none. Accepted damage is skipped."""
+    """Yield a stream's records, each with its cause or None. Records whose loss was accepted are skipped."""
     try:
         for record in log.stream_records(partition, stream, StreamPosition(first)):
             payload = try_decode(decode_record, record.payload)
-            # A bust or correction for the ledger is a subclass, and has the cause of its trade.
+            # Test the exact type. The ledger's busts and corrections are a subclass of TradeExecuted, but have the
+            # cause of the original trade, and so are not sorted by cause.
             yield record, payload.cause if isinstance(payload, TapeRecord) or type(payload) is TradeExecuted else None
     except RecordsLostError as lost:
         yield from _read_with_causes(log, partition, stream, lost.end)

@@ -49,7 +49,7 @@ _LOGON_ONLY_TAGS = (Tag.BEGIN_STRING, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID)
 
 
 async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple[list[Path], list[str]]:
-    """Return the log directories of the gateways on this host, and notices about what they may lack.
+    """Return the message log directories of the gateways on this host, and notices about missing messages.
 
     Waits until running gateways have written the messages exchanged so far. Raises UsageError for an unknown session,
     and UnreachableError if there are no logs here.
@@ -109,7 +109,7 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
     if text[:1].isupper():
         needles |= {b"\x0135=%b\x01" % msg_type for msg_type, name in _message_names().items() if name.endswith(text)}
     pattern = re.compile(b"|".join(map(re.escape, needles)))
-    matched: set[tuple[bool, bytes]] = set()  # whether each matching message is inbound, and its MsgSeqNum
+    matched: set[tuple[bool, bytes]] = set()  # (is_inbound, MsgSeqNum) of each matching message
     for entry in entries:
         is_match = pattern.search(entry.data) is not None
         if (is_match or matched) and entry.kind is not ChunkKind.EVENT and not entry.is_garbled:
@@ -118,7 +118,7 @@ def search_messages(entries: Iterable[MessageLogEntry], text: str) -> Iterator[M
             if is_match:
                 matched.add(key)
             elif msg_type != LOGON and b"\x0143=Y\x01" not in entry.data:
-                matched.discard(key)  # the number is used again after a reset
+                matched.discard(key)  # the MsgSeqNum has been reused after a sequence reset
             if msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
                 is_match = is_match or (not is_inbound, _find_value(entry, Tag.REF_SEQ_NUM)) in matched
         if is_match:

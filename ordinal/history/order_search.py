@@ -1,8 +1,8 @@
 """Finds the orders that an OrderID, an ExecID, a trade ID or a ClOrdID refers to.
 
-The venue's own IDs state a position. A ClOrdID states nothing, so the tapes are searched backwards, all at the
-same pace. That search ends once it has covered the date of its first match, or when its time is up. Unless it has read
-everything, it says how far it has looked.
+The venue's own IDs contain a log position, so they need no search. For a ClOrdID, the tapes of all partitions are
+searched backwards together, in time order. The search ends once it has covered the whole date of its first match, or
+when it times out. If it has not read everything, it reports how far back it has looked.
 """
 
 import re
@@ -54,9 +54,9 @@ class Reach(NamedTuple):
 
     is_exhaustive: bool = False
     until: UtcNs | None = None
-    """The search for a ClOrdID goes back from the end of this microsecond, and not from the end of the log."""
+    """The time from which to search backwards for a ClOrdID, including that microsecond. None is the end of the log."""
     is_overdue: Callable[[], bool] = lambda: False
-    """Whether to stop, and say what has not been read."""
+    """Returns True once the time limit has passed. The search then stops, and reports what it has not read."""
 
 
 USUAL_REACH = Reach()
@@ -87,7 +87,7 @@ def _describe_rest(since: UtcNs) -> str:
 
 
 class OrderMatch(NamedTuple):
-    """An order, and the time, session and cause of the first record about it that has the identifier."""
+    """An order that was found. `time`, `session` and `cause` are those of its first record with the identifier."""
 
     time: UtcNs
     order_id: str
@@ -110,7 +110,7 @@ def find_orders(
     """Return the orders with an OrderID(37), an ExecID(17), a trade ID or else a ClOrdID(11), oldest first.
 
     A ClOrdID may also be that of a cancel or replace. Raises CheckFailedError if no order matches, and UsageError if
-    none has matched when the search is overdue.
+    the search times out without a match.
     """
     ends = {
         name: durable.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
@@ -128,7 +128,7 @@ def find_orders(
                 number, reports = int(parts["number"]), _read_reports(log, partition, position, end)
                 if parts["trade"]:
                     sides = islice((it for it in reports if isinstance(it, Fill) and it.trade_number == number), 2)
-                    # In a sandbox, the other side of a dictated fill has no order.
+                    # In a sandbox, a scripted fill has no order on its other side.
                     entered = (it for it in sides if _find_by_position(log, partition, Position(it.order_position)))
                     found = [_match_order(partition, fill) for fill in entered]
                 else:
@@ -156,7 +156,10 @@ def find_orders(
 
 
 class _TapeSearch:
-    """Searches one tape backwards in growing steps. It has covered the positions from `first`, which has `time`."""
+    """Searches one tape backwards in growing steps.
+
+    `first` is the oldest position searched so far, and `time` is the time of that position.
+    """
 
     def __init__(self, log: History, partition: str, end: End, until: UtcNs | None) -> None:
         self.partition = partition
@@ -186,7 +189,7 @@ class _TapeSearch:
 def _search_backwards(
     searches: list[_TapeSearch], cl_ord_id: str, progress: Progress, reach: Reach
 ) -> tuple[list[OrderMatch], UtcNs | None]:
-    """Return the matches, oldest first, and the time back to which all tapes were searched, or None if completely."""
+    """Return the matches, oldest first, and the time at which the search stopped, or None if it read everything."""
     matches: dict[str, OrderMatch] = {}
     total, midnight = sum(it.first for it in searches), 0
     while unfinished := [it for it in searches if it.first and not it.has_met_removed]:
@@ -235,10 +238,10 @@ def _read_reports(log: History, partition: str, cause: Position, end: End) -> It
 def _search_retained_tape(
     log: History, partition: str, first: int, end: End, value: str
 ) -> tuple[int, list[TapeRecord]]:
-    """Search a range after its last removed record. Return the first position searched, and the result.
+    """Search the part of a range that follows its last removed record. Return that part's start, and the matches.
 
-    An archive keeps some chunks between the removed ones, so one readable record says nothing about the later ones.
-    This therefore bisects with the searches themselves.
+    An archive keeps some chunks between the removed ones, so one readable record does not show that the later ones are
+    readable. The start is therefore found by a binary search in which each probe searches the whole rest of the range.
     """
     found: list[TapeRecord] = []
     needles = [encode_needle(value.encode(errors="replace").decode())]  # a command line may have invalid bytes
@@ -254,7 +257,7 @@ def _search_retained_tape(
 
 
 def _split_records(records: Iterable[Record]) -> Iterator[TapeRecord]:
-    """Yield those of the tape, with two reports in place of a trade or an amendment."""
+    """Decode and yield the tape records among `records`. A trade or amendment is split into its two reports."""
     for record in records:
         if record.stream == trade_tape.STREAM and (payload := try_decode(decode_tape, record.payload)):
             yield from split_tape_record(payload) or (payload,)

@@ -1,16 +1,17 @@
 """Reads the pages of records that consumers get over HTTP. It runs in a child process.
 
-A consumer knows only a position, so every way in which that position can have lost its meaning must be an error
-(architecture, rule 13):
+A consumer remembers only a position. It must get an error if it cannot safely continue from there (architecture, rule
+13). There are three such cases:
 
-- Retention has removed records from there on. The engine's `History` notices that.
+- Retention has removed the records at that position. The engine's `History` notices that.
 - A restore or an accepted loss has discarded records that the consumer has read. The log then skipped a lost range, so
   the position stays inside that range however far the log grows (decision 85).
 - The log was replaced without the venue's knowledge, for example by a snapshot of its disk. The position may then hold
-  another record. Only the time of the preceding record reveals that, so a consumer can send it along.
+  another record. To detect that, a consumer can also send the time of the last record that it has read.
 
-The log's files may end with records that are not durable, and that a new epoch will replace. The parent therefore asks
-the engine for the epoch and the durable end, and nothing is read beyond that end or from a view of another epoch.
+The log's files may end with records that are not durable, and that a new epoch will replace. So the parent process asks
+the engine for the epoch and the durable end. The child reads nothing beyond that end, and only from a view of the log
+that has this epoch.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -31,9 +32,9 @@ from exchange.streams.search import seek_stream
 from ordinal.api.errors import ApiError
 
 PAGE_BYTES = 256 * 1024
-"""A page ends with the record that reaches this size in JSON."""
+"""The size of a page in JSON. The record that reaches this size is the last of the page."""
 SCAN_POSITIONS = 50_000
-"""Positions that one page examines. A sparse stream's page may therefore be empty, and still advance."""
+"""The most positions that are scanned for one page. A sparse stream's page may be empty, and still advance."""
 
 _UNCHECKED_FIELDS = {
     "unreadable": ("bytes",),
@@ -41,14 +42,20 @@ _UNCHECKED_FIELDS = {
     "scripted_message": ("message",),
     "send_message": ("message",),
 }
-"""The fields that may hold anything: a record of a later release, and the raw FIX messages of a sandbox."""
+"""By record kind, the fields that are always hidden, because they may contain anything, even secrets.
+
+They hold a record of a later release, or a raw FIX message of a sandbox.
+"""
 _NEWS_FIELDS = ("headline", "text", "key")
 _LEDGER_KINDS = ("submission", "submission_with_options", "transaction")
-"""Those with a reference and an operation. The ledger API shows a viewer neither references nor a function's binary."""
+"""The record kinds that have a ledger reference and an operation.
+
+As in the ledger API, references and the binaries of functions are hidden, except from administrators.
+"""
 
 
 class DurableEnd(Struct, frozen=True):
-    """What the engine has just reported of a partition."""
+    """A partition's current epoch and durable end, as the engine has just reported them."""
 
     partition: str
     epoch: Epoch
@@ -56,7 +63,10 @@ class DurableEnd(Struct, frozen=True):
 
 
 class PageQuery(Struct, frozen=True):
-    """Selects up to `limit` records from `first` to `end`. `last_time` is that of the record before `first`."""
+    """A request for up to `limit` records from `first` to `end`.
+
+    `last_time` is the sequencing time that the consumer expects of the record before `first`.
+    """
 
     durable: DurableEnd
     stream: str | None
@@ -70,7 +80,11 @@ class PageQuery(Struct, frozen=True):
 
 
 class Page(Struct, frozen=True):
-    """`records` is a JSON array, and `last_time` the sequencing time of the record before `next`, if there is one."""
+    """One page of records.
+
+    `records` is a JSON array. `next` is the position from which to continue, and `last_time` is the sequencing time of
+    the record before it, if there is one.
+    """
 
     records: Raw
     count: int
@@ -138,7 +152,7 @@ class PageReader:
         elif not is_sufficient(self._history):
             epochs = _list_epochs(self._history)
             self._history.refresh()
-            if _list_epochs(self._history) != epochs:  # the view may have kept records that their epoch has lost
+            if _list_epochs(self._history) != epochs:  # the view may still have records that the old epoch has lost
                 self._history = self._open_history()
         if not is_sufficient(self._history):
             raise LogError(f"{durable.partition}: the log has changed while it was read; retry", retryable=True)
@@ -167,10 +181,12 @@ def _read_page(log: History, query: PageQuery) -> Page:
     except LogError:
         if last is None:
             raise
-        end = End(last.position + 1)  # the next page begins with the error
+        end = End(last.position + 1)  # return what was read; the request for the next page gets the error
     limit = min(query.end, query.durable.end, stored.end)
     if last is None and query.stream is not None and end < limit:
-        with suppress(LogError):  # a quiet stream must not cost a page for each part of the history
+        # Jump to the stream's next record. Otherwise a quiet stream would need an empty page for every SCAN_POSITIONS
+        # of the history.
+        with suppress(LogError):
             following = next(seek_stream(log, partition, query.stream, end), None)
             end = End(limit if following is None else min(following.position, limit))
     if _is_lost(stored, end):
@@ -180,7 +196,8 @@ def _read_page(log: History, query: PageQuery) -> Page:
     else:
         last_time = _find_last_time(log, partition, end)
     if last_time is None and end == query.first:
-        last_time = query.last_time  # its record may not be in the view yet, so a later page must verify it
+        # Pass the consumer's time back. Its record may not be in the view yet, so a later request must verify it.
+        last_time = query.last_time
     return Page(Raw(b"[%b]" % b",".join(items)), len(items), end, last_time)
 
 
@@ -202,7 +219,7 @@ def _is_lost(stored: StoredPartition, position: int) -> bool:
 
 
 def _pass_lost(stored: StoredPartition, position: int) -> Position:
-    """Return the first position from `position` on that is in none of the lost ranges, which may be adjacent."""
+    """Return `position`, or the end of the lost range that it is in. Adjacent lost ranges are skipped together."""
     while (following := skip_lost(stored.lost_ranges, position)) > position:
         position = following
     return Position(position)
@@ -225,7 +242,8 @@ def _read_records(log: History, partition: str, stream: str | None, first: Posit
     except HistoryRemovedError:
         if stream is None:
             raise
-        # The stream may have lost nothing, because retention keeps it, or because it began later.
+        # The partition has removed records here, but this stream may still be complete: retention may keep it, or it
+        # may have begun later.
         records = takewhile(lambda record: record.position < end, log.stream_records(partition, stream))
         yield from (record for record in records if record.position >= position)
 
@@ -237,7 +255,7 @@ def _present(record: Record, query: PageQuery) -> RecordJson | str:
 
 
 def _withhold(kind: str, fields: Mapping[str, object], query: PageQuery) -> Mapping[str, object]:
-    """Hide what a user of the venue's host may see, but a token may not. `record_to_json` has hidden the secrets."""
+    """Hide the fields that the consumer's token may not see. `record_to_json` has already hidden the secrets."""
     if kind == "projected":
         inner = fields["record"]
         assert isinstance(inner, dict)
@@ -261,7 +279,7 @@ def _hide(fields: Mapping[str, object], names: tuple[str, ...]) -> Mapping[str, 
 
 
 _readers: dict[str, PageReader] = {}
-"""By data directory. A child keeps its view, because opening the log takes longer than reading a page."""
+"""The readers of this child process, by data directory. They are cached, because opening the log is slow."""
 
 
 def answer_consumer(config: ProcessConfig, query: PageQuery | OutlineQuery) -> Page | Outline:

@@ -1,8 +1,8 @@
 """Finds the days on which a resting order did not change, without reading them.
 
-The matcher restates each open order at the end of every trading day. A fill, a replace, a trigger or a reduction
-changes the order's state for good. So if a restatement shows the same state as an earlier report, the order has not
-changed between them, and a binary search among the days finds the last such restatement.
+The matcher restates each open order at the end of every trading day. After a fill, a replace, a trigger or a reduction,
+an order never returns to its earlier state. So if a restatement shows the same state as an earlier report, the order
+has not changed in between. A binary search over the days finds the last restatement with that state.
 """
 
 from bisect import bisect_left
@@ -20,13 +20,16 @@ from exchange.streams.venue_time import find_by_time
 from ordinal.history.effects import encode_needle
 
 _RESTATED_WITHIN_NS = 60 * SECOND_NS
-"""After a day's first record. If a matcher was later than that, the day is read in full."""
+"""How long after a day's first record to search for an order's restatement.
+
+If the matcher wrote it later than that, it is not found, and the caller reads the day in full.
+"""
 
 
 def find_last_unchanged(
     log: History, partition: str, calendar: PublishedCalendar, report: OrderReport, since: UtcNs, end: End
 ) -> OrderRestated | None:
-    """Return the order's last restatement after the time `since` that has the state of `report`, if there is one."""
+    """Return the order's last restatement after `since` that shows the same state as `report`, or None."""
     first_day = calendar.find_day(since)
 
     @cache

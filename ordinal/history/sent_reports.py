@@ -1,8 +1,10 @@
 """Finds the FIX messages in which reports were sent, from the sessions' journals.
 
-Most reports are sent at once, so the journals are searched at the time of each report. A session that was not logged on
-gets it at any later time. Its journal states at regular intervals how far it has read each user stream, and how far the
-client has acknowledged it. Binary searches for these find the first delivery, and a repeated one after a reset.
+Most reports are sent at once, so the journals are first searched around the time of each report.
+
+But a session that was not logged on may get a report at any later time. At regular intervals, a journal records how far
+the session has read each user stream, and how far the client has acknowledged it. A binary search on the read position
+finds the first delivery. A binary search on the acknowledged position finds a repeated delivery after a sequence reset.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -52,9 +54,10 @@ def list_drop_copies(log: History, partitions: Iterable[str], stream: str) -> se
 
 
 class JournalSearch:
-    """Collects the messages with some reports of a user stream, from the session partition below `end`.
+    """Finds the FIX messages that delivered given reports of one user stream.
 
-    `times` has the corrected time of each report, by its stream position. The searches raise LogError.
+    `times` has the corrected time of each report, by its stream position. The session partition is searched below
+    `end`. The searches raise LogError.
     """
 
     def __init__(self, log: History, stream: str, times: Mapping[int, UtcNs], end: End) -> None:
@@ -64,7 +67,7 @@ class JournalSearch:
         self._end = end
         self._needles = {encode_needle(position) for position in times}
         self._found: dict[tuple[int, int], tuple[int, SentReport]] = {}
-        """By the position of the journal record, and the MsgSeqNum."""
+        """By journal record position and MsgSeqNum: the report's stream position, and the message."""
 
     def list_messages(self) -> list[tuple[int, SentReport]]:
         """Return the messages found so far, in the order of sending, each with the stream position of its report."""
@@ -76,7 +79,7 @@ class JournalSearch:
         self._add(self._log.search(SESSION, first, self._end, self._needles))
 
     def search_near_reports(self) -> bool:
-        """Search all journals around the time of each report. Return whether that left no later record out."""
+        """Search all journals around each report's time. Return whether everything since the first was covered."""
         log, searched, searched_time, has_gap = self._log, 0, 0, False
         for time in sorted(self._times.values()):
             if time < searched_time:
@@ -94,7 +97,7 @@ class JournalSearch:
         return False
 
     def search_session(self, session: str) -> None:
-        """Search a journal where its session has read each report, and where the client has acknowledged it."""
+        """Search a session's journal at the points where each report was read, and where it was acknowledged."""
         journal_end = self._log.partitions[SESSION].stream_ends.get(session, 0)
         intervals = len(range(0, journal_end, STATE_EVERY))
 
@@ -115,7 +118,7 @@ class JournalSearch:
             for position in self._times
             for is_acked in (False, True)
         }
-        for number in sorted(following - {0}, reverse=True):  # retention removes the oldest
+        for number in sorted(following - {0}, reverse=True):  # newest first, because reading a removed interval raises
             self._add(read_interval(number - 1))
 
     def _add(self, records: Iterable[Record]) -> None:

@@ -134,7 +134,7 @@ def _read_last(log: History, query: TailQuery, last: int, end: End, notify: Noti
 
 
 def _read_remaining(log: History, query: TailQuery, last: int, end: End) -> Iterator[Record]:
-    """Yield the selected records that retention has left, including the `last` latest below `end`."""
+    """Yield selected records that retention has left. They include at least the latest `last` below `end`."""
     if query.stream is not None:
         later = log.partitions[query.partition].end - end
         records = read_last(log, query.partition, query.stream, last + later)
@@ -181,7 +181,8 @@ def _read_selected(log: History, query: TailQuery, end: End) -> Iterator[Record]
     if query.stream is not None and not query.first:
         return takewhile(lambda record: record.position < end, log.stream_records(query.partition, query.stream))
     if query.stream is not None:
-        with suppress(HistoryRemovedError):  # the range itself may be complete
+        # If the seek meets removed records, fall through: the requested range may still be complete.
+        with suppress(HistoryRemovedError):
             return takewhile(lambda it: it.position < end, seek_stream(log, query.partition, query.stream, query.first))
     runs = log.runs(query.partition, Position(query.first), end, lambda name: query.stream in (None, name))
     return (record for run in runs for record in run.records())

@@ -1,14 +1,18 @@
 """`ordinal trace`: every record that one order caused, in sequencing order.
 
-An OrderID is the position of the order's record. The symbol partition is searched from there until soon after the
-order has ended, except for the days on which it only rested. Few records are decoded: a relevant one contains the
-order's position, one of its ClOrdIDs or the position of a request about it, and each of these has exactly one encoding.
+An OrderID is the position of the order's record. The symbol partition is searched from there until soon after the order
+has ended. The days on which the order only rested are skipped.
 
-After its end, only a bust or a correction can change an order, and the operator's commands list those. Everything else
-is found by its cause: the reports in the participant's user stream, and the transactions of the ledger.
+The search looks for byte patterns, called needles, and decodes only the records that contain one. Every relevant record
+contains the order's position, one of its ClOrdIDs, or the position of a request about it. Each of these values has
+exactly one encoding.
 
-So a trace has every change of the order, at a cost that does not depend on its age. It can miss records that change
-nothing, such as a status request a week later, and says so. An exhaustive trace reads all later history (decision 245).
+Once an order has ended, only a bust or a correction can change it. Those are looked up in the operator's commands. The
+reports in the participant's user stream and the ledger's transactions are looked up by their cause.
+
+So a trace has every change of the order, at a cost that does not depend on the order's age. It can miss records that
+change nothing, such as a status request a week later, and it says so. An exhaustive trace reads all later history
+(decision 245).
 """
 
 from collections.abc import Iterator, Mapping
@@ -88,7 +92,7 @@ from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
 
 _Refusal = trade_tape.CommandRejected | trade_tape.InputRejected | trade_tape.StatusUnknown
-"""The answers other than OrderRejected to a record that enters no order."""
+"""The matcher's responses, besides OrderRejected, which show that a request has not created an order."""
 
 _HEADINGS = (
     "partition",
@@ -146,7 +150,7 @@ _RESPONSE_FIELDS = (
 _QUANTITIES = ("quantity", "old_quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
 _PRICES = ("price", "old_price", "last_px", "stop_price")
 CLOCK_MARGIN_NS = 60_000_000_000
-"""How far the clocks of two partitions may differ without a search by time missing a record."""
+"""The clock skew between two partitions that a search by time allows for."""
 
 
 class TracedRequest(NamedTuple):
@@ -168,7 +172,11 @@ class TraceEntryJson(RecordJson):
 
 
 class TraceEntry(NamedTuple):
-    """One record about the order. `subject` is its payload, the request in a wrapper, or its fill of a trade."""
+    """One record about the order.
+
+    `subject` is normally the decoded payload. For a wrapper, it is the request inside. For a trade, it is this order's
+    fill.
+    """
 
     partition: str
     record: Record
@@ -228,9 +236,9 @@ def trace_order(
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the durable records about an order, and the order's units (None if the gateway could not convert it).
 
-    `cause` is that of an OrderMatch: the record by which the order was found is included, however late it is.
-    For `durable`, see `read_durable_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
-    order has it.
+    `cause` is the position of the record by which a search found the order (see OrderMatch). That record is included,
+    however late it is. For `durable`, see `read_durable_log`. Raises UsageError for a malformed OrderID(37), and
+    CheckFailedError if no order has it.
     """
     partition, position = parse_order_id(venue, order_id)
     ends = {name: durable.get(name, table.end) for name, table in log.partitions.items()}
@@ -281,7 +289,7 @@ class _Search:
         self._state: OrderReport | None = None
         self._has_ended = False
         self._may_skip_days = True
-        """Cleared by an attempt, and set again by the next restatement, so that there is one attempt a day."""
+        """Whether to try to skip resting days. It is set by each restatement, so there is one attempt per day."""
         self._omitted: list[str] = []
 
     def run(self, cause: int | None, progress: Progress) -> list[TraceEntry]:
@@ -342,7 +350,7 @@ class _Search:
         return read_calendar(self._log)
 
     def _skip_resting_days(self, first: Position) -> Position:
-        """Return the position from `first` on before which the order is known not to change."""
+        """Skip the days on which the order only rested. Return the position at which to resume, at least `first`."""
         state, partition, since = self._state, self._partition, self._latest.sequencing_time
         if not self._may_skip_days or state is None or state.attributes.time_in_force not in OVERNIGHT:
             return first
@@ -352,7 +360,8 @@ class _Search:
             return first
         period = f"from {self._format_time(first)} to {time_text(restated.transact_time)}"
         self._omitted.append(f"restatements, status requests and rejected requests {period}")
-        # A request can be sequenced between the end of the day and the restatement, which does not reflect it yet.
+        # Resume at the restatement's cause, not at the restatement. A request may be sequenced between the two, and the
+        # restatement would not reflect it.
         return Position(restated.cause)
 
     def _list_responses(self) -> list[TapeRecord]:
@@ -373,7 +382,7 @@ class _Search:
             self._on_record(partition, record)
 
     def _add_steps(self) -> None:
-        """Add the steps of a sandbox that have caused reports, but were published before the order had a position."""
+        """Add the sandbox steps that caused reports, but were published too early to contain the order's position."""
         causes = {response.cause for response in self._list_responses()}
         for cause in sorted(causes - self._causes):
             for record in self._log.records(self._partition, Position(cause), End(cause + 1)):
@@ -502,7 +511,8 @@ class _Search:
         self._found[self._partition, record.position] = entry
 
     def _on_response(self, partition: str, record: Record, kind: str, response: TapeRecord) -> None:
-        # The cause does not identify the request: one that waited for funds is answered under a later cause.
+        # Match by the FIX request where possible, not by the cause. A request that waited for funds is answered under a
+        # later cause.
         request = _originating_request(response)
         referenced = response.order_position if isinstance(response, _AboutOrder) else None
         if referenced is None and not (request in self._sent_requests if request else response.cause in self._causes):
@@ -530,11 +540,14 @@ class _Search:
             self._has_ended = True
 
     def _forget_request(self, position: int, answered: TracedRequest | None) -> None:
-        """Drop a request that was answered for another order, which reused the ClOrdID after this one was evicted."""
+        """Drop a request that turns out to be about another order.
+
+        Another order can reuse a ClOrdID once the matcher has evicted the traced order from its memory.
+        """
         entry = self._found.get((self._partition, position))
         if entry is not None and answered is not None and entry.request == answered:
             del self._found[self._partition, position]
-            if position == self._order.position:  # it was the duplicate of another order
+            if position == self._order.position:  # the traced record was only a duplicate of another order
                 self._has_ended = True
 
 

@@ -34,7 +34,7 @@ DATA_DIR_HINT = "use --data to select another data directory"
 
 
 Notify = Callable[[str], None]
-"""Receives a sentence about something that a result lacks."""
+"""A callback that gets a notice for the user about something that is missing from a result."""
 
 
 def ignore_notice(_text: str) -> None:
@@ -42,7 +42,7 @@ def ignore_notice(_text: str) -> None:
 
 
 class VenueLayout(Protocol):
-    """The part of a Venue that finding an order or an instrument in the log requires."""
+    """The attributes of a Venue that are needed to find an order or an instrument in the log."""
 
     @property
     def file(self) -> Path | str:
@@ -77,9 +77,10 @@ async def connect_status(config: ProcessConfig) -> AsyncIterator[StatusClient]:
 
 
 async def explain_stop(venue: Venue, data_dir: Path) -> str:
-    """Return why a venue certainly cannot run a command, or "" if it may be running. No process needs to respond.
+    """Return a reason if the venue is certainly stopped, or "" if it may be running.
 
-    Raises UnreachableError if no NATS server of a cluster accepts a connection.
+    This does not wait for any process to respond. Raises UnreachableError if no NATS server of a cluster accepts a
+    connection.
     """
     config = observer_config(venue, data_dir)
     async with connect_status(config) as client:
@@ -97,7 +98,7 @@ async def explain_stop(venue: Venue, data_dir: Path) -> str:
 
 
 async def explain_silence(venue: Venue, data_dir: Path) -> str:
-    """Return the start of an error for a venue whose partitions have no status. Raises as `explain_stop` does."""
+    """Return the start of an error message for when no partition's status is known. Raises as `explain_stop` does."""
     silent = NO_INDEXER if venue.nodes else "no sequencer responds"
     return f"{name_venue(venue, data_dir)}: {await explain_stop(venue, data_dir) or silent}"
 
@@ -118,7 +119,7 @@ def read_log(config: ProcessConfig) -> History:
 
 def check_own_log(venue: Venue, data_dir: Path) -> None:
     """Raise ConfigError if a data directory of the local engine has the log of another venue."""
-    with suppress(OSError):  # whatever reads the log reports that
+    with suppress(OSError):  # an I/O error is reported later, when the log is read
         if problem := explain_other_log(data_dir, venue.id):
             raise ConfigError(f"{venue.file}: {problem}")
 
@@ -139,7 +140,7 @@ async def fetch_durable_ends(venue: Venue, data_dir: Path) -> dict[str, End] | N
 
 
 async def read_durable_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:
-    """Return the log and each partition's durable end. A stopped venue has no ends: its whole log is durable."""
+    """Return the log and each partition's durable end. For a stopped venue the dict is empty, as all is durable."""
     status = await fetch_partitions(venue, data_dir)
     level = f"committed:{venue.settle_level}"
     ends = {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}

@@ -1,7 +1,7 @@
 """Checks the ledger's bookkeeping from the `transactions` stream alone.
 
-A replay proves that the transactor wrote what its code computes, but repeats any error in that code. This check runs
-none of it, and adds up the entries itself.
+A replay proves that the transactor wrote what its code computes, but it repeats any bug in that code. This check does
+not use the transactor's code, and adds up the entries itself.
 """
 
 from typing import NamedTuple
@@ -24,7 +24,7 @@ class BookkeepingError(Exception):
 
 
 class BookkeepingState(NamedTuple):
-    """The check's own sums before a stream position. `totals` has each account, asset and amount."""
+    """The check's running totals before `next_position`. `totals` has (account, asset, amount) tuples."""
 
     next_position: int
     skipped_ids: int

@@ -1,10 +1,10 @@
-"""What one audit leaves for the next, so that a chain of audits proves what a single one would (decision 243).
+"""Lets an audit continue where the previous one ended, and still prove as much as a full audit (decision 243).
 
-An audit compares every checkpoint with its own replay. The last one that matched is the decoder's **anchor**, from
-which the next audit continues. Any later checkpoint is only the venue's claim, and is compared in its turn.
+An audit compares every checkpoint with its own replay. A decoder's **anchor** is the last checkpoint that matched. The
+next audit starts its replay there. It does not trust any later checkpoint, and compares each when it gets there.
 
-The next audit reads the old records from the copy that was audited. Retention may have removed them from the venue
-since, and nothing has verified a new copy of them.
+The next audit reads the old records from the copy of the log that was audited. Retention may since have removed them
+from the venue, and a new copy of them would be unverified.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -20,7 +20,7 @@ from ordinal.history.audit.bookkeeping import BookkeepingState
 
 
 class Anchor(NamedTuple):
-    """The input end of a checkpoint, and the place of its record. The default stands for the initial state."""
+    """A verified checkpoint: its input end, and the location of its record. The default is the initial state."""
 
     end: int = 0
     stream: str = ""
@@ -34,7 +34,10 @@ class AuditedState(msgspec.Struct):
     bookkeeping: BookkeepingState | None = None
 
     def add(self, other: "AuditedState") -> None:
-        """Include the audit of another partition. An anchor must hold for each partition that its decoder writes."""
+        """Merge in the state of another partition's audit.
+
+        A decoder may write to several partitions. Its anchor must be verified in all of them, so keep the earliest.
+        """
         for pair, anchor in other.anchors.items():
             self.anchors[pair] = min(anchor, self.anchors.get(pair, anchor))
         self.bookkeeping = self.bookkeeping or other.bookkeeping
@@ -46,7 +49,7 @@ def name_pair(kind: str, partition: str) -> str:
 
 
 class PreviousAudit(NamedTuple):
-    """A log that was audited up to its ends and has not grown since, with the state in which that audit ended."""
+    """A completely audited log that has not grown since, and the state in which its audit ended."""
 
     log: History
     state: AuditedState
@@ -56,9 +59,10 @@ class PreviousAudit(NamedTuple):
         return self.log.partitions[partition].end if partition in self.log.partitions else End(0)
 
     def list_affected_positions(self, log: History, kind: str, partition: str) -> Iterator[int]:
-        """Yield the input position that each of a decoder's new checkpoints and operator decisions refers to.
+        """Yield the input positions that a decoder's new checkpoints, quarantines and activations refer to.
 
-        One may lie before the anchor, as do the checkpoints of a replica that is catching up.
+        A position may lie before the anchor. For example, a replica that is catching up writes checkpoints of old
+        input.
         """
         yield from (checkpoint.end for checkpoint in checkpoints_added(log, self.log, kind, partition))
         before, now = (logged_decisions(each, kind, partition) for each in (self.log, log))

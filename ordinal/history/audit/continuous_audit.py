@@ -1,7 +1,7 @@
 """Audits a running venue continuously, starting from the latest checkpoints.
 
-Like `ordinal audit`, it reads the stored history, and it takes the durable ends from the sequencers' status. Its
-only cost to the order path is reading from the same disk.
+Like `ordinal audit`, it reads the stored history directly. It asks the sequencers only for their durable ends. So it
+affects the order path only by reading from the same disk.
 """
 
 import math
@@ -48,7 +48,7 @@ class DurableEnds(NamedTuple):
 
     ends: Mapping[str, End]
     input_ends: Mapping[str, End]
-    """Later durable ends, which include the cause of every record below `ends`."""
+    """The durable ends from a later poll. The input below them includes the cause of every record below `ends`."""
     epochs: Mapping[str, int]
 
 
@@ -57,8 +57,9 @@ def merge_durable_ends(
 ) -> DurableEnds:
     """Combine two consecutive polls of the sequencers into consistent ends.
 
-    Sequencers respond at different times, and the cause of a report may be on another sequencer. Comparing output up
-    to the first poll with input up to the second includes every cause, even if two partitions feed each other.
+    Sequencers respond at different times, so one poll may include a report but not its cause on another sequencer. The
+    audit therefore compares output up to the first poll, and replays input up to the second. That includes every cause,
+    even if two partitions feed each other.
     """
     level = level_name(settle_level)
     earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
@@ -68,9 +69,12 @@ def merge_durable_ends(
 class ContinuousAudit:
     """Audits each partition in `audited` until its first mismatch, which is kept in `differences`.
 
-    `stopped` holds the reason for each partition that cannot be audited, until the next operator decision about a
-    decoder. With `only_active`, this includes partitions whose active version is not the installed one, so that another
-    version's output is not reported as wrong. Otherwise the installed version is compared with all published output.
+    `stopped` has the reason for each partition that cannot be audited. The audit tries again after the operator's next
+    decision about a decoder.
+
+    With `only_active`, a partition is also stopped if its active decoder version is not the installed one, so that
+    another version's output is not reported as wrong. Otherwise all published output is compared with the installed
+    version.
     """
 
     def __init__(
@@ -90,7 +94,7 @@ class ContinuousAudit:
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
         self.violations: dict[str, Violation] = {}
-        """The first in each partition. The comparison of its output continues."""
+        """The first violation of an invariant in each partition. Unlike a mismatch, it does not end the audit."""
         self.stopped: dict[str, str] = {}
         self.decision_count = StreamEnd(0)
         """The number of decoder decisions known at the last comparison."""
@@ -104,7 +108,8 @@ class ContinuousAudit:
         log = self._refresh_log(durable)
         self.durable = durable
         self._apply_decisions(log)
-        # An indexer may see an effect before its cause. A history of only durable records is newer than its status.
+        # In a cluster, an indexer's status may include an effect but not yet its cause. The history there has only
+        # durable records and was read after the status, so use its ends for the input.
         input_ends = log_ends(log) if self._engine.stores_only_durable else durable.input_ends
         for partition in self._audited:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
@@ -131,7 +136,10 @@ class ContinuousAudit:
         return str(self.violations[partition]) if partition in self.violations else None
 
     def _apply_decisions(self, log: History) -> None:
-        """Restart from the latest checkpoints after a new decision, which only affects newly created decoders."""
+        """Restart from the latest checkpoints if the operator has made a new decision, such as a quarantine.
+
+        A replay reads the decisions only when it is created.
+        """
         stream_ends = log.partitions[COMMAND].stream_ends if COMMAND in log.partitions else {}
         decision_count = stream_ends.get(DECISIONS, StreamEnd(0))
         if decision_count > self.decision_count:
@@ -189,7 +197,7 @@ def follow_audit(
                 raise CheckFailedError(reason)
             time.sleep(INTERVAL_S)
     results = unique_results(entry for found in audit.audits.values() for entry in found.results())
-    for name, found in audit.audits.items():  # the results have completed each replay
+    for name, found in audit.audits.items():  # `results` has finished each replay, which may have found more violations
         for violation in found.violations:
             audit.violations.setdefault(name, violation)
     return results, {name: found.proved for name, found in audit.audits.items()}, list(audit.violations.values())

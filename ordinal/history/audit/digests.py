@@ -23,12 +23,12 @@ from ordinal.history.audit.workers import Progress, Task
 from ordinal.history.venue_log import fetch_durable_ends, observer_config, read_log
 
 _RECORD_START = struct.Struct("<32sQQ")
-"""The previous digest, the position and the stream position."""
+"""The start of the bytes that are hashed for a record: the previous digest, its position and its stream position."""
 _RUN_FIELDS = struct.Struct("<qqI")
-"""The event time, the sequencing time and the size of the stream's name, which the records of a run share."""
+"""The hashed fields that all records of a run share: event time, sequencing time and length of the stream name."""
 _LINE = re.compile(r"digest ([a-z0-9-]+) ([0-9]{1,18}) ([0-9a-f]{64})")
 _DIGEST_LIKE = re.compile(r"^digest|[0-9]\s+[0-9a-fA-F]{64}")
-"""A line that a person would take for a digest, even after a quotation mark or an invisible character."""
+"""Matches a line that looks like a digest to a person, even after a quotation mark or an invisible character."""
 _REPORT_EVERY = 10_000
 _COMPLETE_THE_FILE = (
     "use all the lines that the audit printed. If a partition began later, append the first digest that was published "
@@ -48,14 +48,18 @@ class Digest(NamedTuple):
 
 
 class DigestRequest(NamedTuple):
-    """The digests to verify, and those to continue from without reading the records that they cover."""
+    """The `published` digests are verified. The `trusted` ones are starting points: their records are not read."""
 
     published: Sequence[Digest] = ()
     trusted: Sequence[Digest] = ()
 
 
 class DigestReport(NamedTuple):
-    """The present digests, the published ones that match, those continued from, and why any digest is missing."""
+    """The result of a DigestRequest.
+
+    `digests` are the current ones, and `verified` the published ones that match. `trusted` are the starting points that
+    were used. `no_digest` has the reason for each missing digest.
+    """
 
     digests: list[Digest]
     verified: list[Digest]
@@ -100,12 +104,13 @@ def load_digests(file: Path | None) -> list[Digest]:
 
 
 class DigestPlan:
-    """Verifies the published digests of one partition or all, and computes each partition's digest at its durable end.
+    """The tasks that verify the published digests, and compute each partition's digest at its durable end.
 
-    It loads `log`, whose present ends include every record that its digests cover. It raises UsageError if the request
-    does not fit together, and as `read_log` does. It raises CheckFailedError if the published digests omit a partition,
-    and its `tasks` do if a digest cannot be verified or continued. Without a request, unreadable records only leave out
-    their partition.
+    The constructor loads `log`, which has every record that the digests will cover. It raises UsageError if the request
+    is inconsistent, CheckFailedError if the published digests omit a partition, and the errors of `read_log`.
+
+    The `tasks` raise CheckFailedError if a digest cannot be verified or continued. If the request is empty, unreadable
+    records are not an error, and their partition just gets no digest.
     """
 
     def __init__(self, venue: Venue, data_dir: Path, only: str | None, request: DigestRequest) -> None:
@@ -147,7 +152,7 @@ class DigestPlan:
 
 
 def _check_none_omitted(published: Sequence[Digest], only: str | None, partitions: Iterable[str]) -> None:
-    """Raise unless each audited partition has a digest. That includes one that was added later (decision 142)."""
+    """Raise unless each audited partition has a digest, even a partition that was added later (decision 142)."""
     covered = {digest.partition for digest in published}
     if only is not None and only not in covered:
         raise UsageError(f"--verify: has no digest of {only}; choose another file or partition")
@@ -156,9 +161,10 @@ def _check_none_omitted(published: Sequence[Digest], only: str | None, partition
 
 
 def _check_empty_digests(log: History, verified: Sequence[Digest]) -> None:
-    """Raise CheckFailedError if a partition has only the digest of no records, which anyone can compute.
+    """Raise CheckFailedError if a partition has records, but its only digest covers none of them.
 
-    That digest is accepted if the partition's first record is newer than every record that the other digests cover.
+    Anyone can compute such an empty digest, so it proves nothing. It is accepted only for a partition that was added
+    later: its first record must be newer than every record that the other digests cover.
     """
     covering = [digest for digest in verified if digest.end]
     empty = {digest.partition for digest in verified} - {digest.partition for digest in covering}
@@ -222,7 +228,7 @@ def _follow_chain(
 
 
 def begin_digest(partition: str) -> Digest:
-    """Return the digest of none of a partition's records."""
+    """Return the start of a partition's chain: the digest that covers no records."""
     return Digest(partition, 0, sha256(partition.encode()).hexdigest())
 
 

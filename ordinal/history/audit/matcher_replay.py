@@ -16,7 +16,7 @@ from ordinal.errors import CheckFailedError
 from ordinal.history.audit.workers import Progress
 
 _REPORT_EVERY = 4_096
-"""Blocks between progress updates."""
+"""The number of runs between progress updates."""
 
 _Decoder = TypeVar("_Decoder", bound=Decoder)
 

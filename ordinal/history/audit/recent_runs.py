@@ -1,4 +1,8 @@
-"""Lets the decoders that read a partition share the audit's pass over their output in that partition."""
+"""Caches the runs that an audit has just read, so that a partition is read only once.
+
+A matcher's input and output are in the same partition. The audit reads that partition to compare the output, and the
+replay, which is a little behind, takes its input from this cache.
+"""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
@@ -7,9 +11,9 @@ from exchange.records.positions import End, Position
 from exchange.streams.api import History, ReadRun
 
 MAX_BYTES = 32 * 1024 * 1024
-"""About the most memory that the kept runs take. A decoder that is further behind reads the log itself."""
+"""The approximate size limit of the cache. A replay that is further behind reads the log itself."""
 _OBJECT_BYTES = 100
-"""The allowance for the Python objects of a record."""
+"""The estimated memory overhead of a record's Python objects."""
 
 
 class RecentRuns:
@@ -19,10 +23,10 @@ class RecentRuns:
         self._log = log
         self._partition = partition
         self._runs: OrderedDict[int, tuple[ReadRun, int]] = OrderedDict()
-        """Each run with its size, by the position at which the run before it ends."""
+        """Each cached run with its size in bytes. The key is the position at which the previous run ends."""
 
     def read(self, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
-        """Yield and keep the runs of `History.runs`. `wants` must select every stream that a follower wants."""
+        """Yield and cache the runs of `History.runs`. `wants` must select every stream that `follow` will ask for."""
         position: int = first
         kept_bytes = 0
         for run in self._log.runs(self._partition, first, end, wants):
@@ -36,7 +40,7 @@ class RecentRuns:
             yield run
 
     def follow(self, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
-        """Yield the runs of `History.runs`: those that are kept, and from the first that is not, those of the log."""
+        """Yield the runs of `History.runs` from the cache. After the first cache miss, read the rest from the log."""
         while (kept := self._runs.get(first)) is not None:
             run = kept[0]
             following = run.position + len(run.payloads)

@@ -1,18 +1,22 @@
 """`ordinal audit`: verifies the published output of every decoder by replaying its input (architecture, rule 7).
 
-The replay's output is compared byte for byte with the log at the same stream positions, and its state with every
-replica checkpoint that it passes. A full audit starts at position 0 and trusts no checkpoint. A quick or continuous
-audit starts at the latest checkpoint. The venue may be running, so output that is not written yet is only counted. A
-written record with no cause in the input is a mismatch. A backup's audit may continue the previous backup's instead
-(continuation.py).
+The replay's output is compared byte for byte with the log at the same stream positions. Its state is compared with
+every replica checkpoint that it passes. The venue may be running, so derived output that is not written yet is only
+counted. A written record with no cause in the input is a mismatch.
 
-The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
-mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
-continues from the checkpoint at which the next version took over.
+A full audit starts at position 0 and trusts no checkpoint. A quick or continuous audit starts at the latest checkpoint.
+A backup's audit may continue that of the previous backup (continuation.py).
 
-That checkpoint is compared too, by the replay that ends there. Another version may encode the same state differently,
-so the installed code restores a snapshot with another digest, and encodes it again. A state that still differs may also
-be an intended change. It is reported as not proved, and the replay goes on, so that it cannot hide any later output.
+The log may have been written by several decoder versions, but the audit has only the installed code:
+
+- If the replay produces the same bytes, the range is proved, whichever version wrote it.
+- A mismatch in another version's output may be an intended change. A full audit reports that range as not proved, and
+  continues from the checkpoint at which the next version took over.
+- The checkpoint of a takeover is compared too, by the replay that ends there. Another version may encode the same state
+  differently. So if the digests differ, the installed code restores the snapshot, encodes it again, and compares once
+  more.
+- A state that still differs may also be an intended change, and is reported as not proved. The replay goes on, so that
+  a differing state cannot hide a mismatch in later output.
 
 A replay repeats the bugs of the code. So a matcher's invariants are checked too, at each checkpoint and at the end of
 the input. A violation is reported, but does not end the audit (decision 272).
@@ -110,7 +114,7 @@ class DifferenceJson(RecordJson):
 
 
 class DifferenceError(CheckFailedError):
-    """A published record differs from the replay. `expected` describes what was due if no record was `derived`."""
+    """A published record differs from the replay. If no record was `derived`, `expected` says what should be there."""
 
     def __init__(
         self,
@@ -142,9 +146,9 @@ class NotComparableError(CheckFailedError):
 
 
 class UnprovedRange(NamedTuple):
-    """Input from `first` to `end` (exclusive) for which the installed code does not reproduce `version`'s output.
+    """A range of input, from `first` to `end` (exclusive), whose output the installed code does not reproduce.
 
-    With `is_checkpoint`, it reproduces the output, but not a checkpoint.
+    The output was written by `version`. If `is_checkpoint`, the output matches, and only a checkpoint differs.
     """
 
     decoder: str
@@ -157,7 +161,8 @@ class UnprovedRange(NamedTuple):
 
     def __str__(self) -> str:
         remedy = f"run ordinal audit from a release with {self.decoder} version {self.version}"
-        if self.is_checkpoint:  # releases before 1.3 would pass it, if a version took over from it
+        # Do not suggest an older release. Before 1.3, the audit did not compare the checkpoint of a takeover.
+        if self.is_checkpoint:
             remedy = f"no output explains that, so suspect tampering unless a release changed the {self.decoder} state"
         return f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; {remedy}"
 
@@ -190,9 +195,10 @@ class AuditReport(NamedTuple):
 
 
 class _Scope(NamedTuple):
-    """What an audit of a log with fixed ends knows, unlike a continuous one.
+    """The bounds of an audit whose log has fixed ends. A continuous audit has none, and uses `_OPEN_ENDED`.
 
-    A checkpoint below position `command_end` must have its input and its snapshot in the log (architecture, rule 6).
+    `command_end` is the end of the command partition. Every checkpoint below it must have its input and its snapshot in
+    the log (architecture, rule 6). `previous` is the audit that this one continues, if any.
     """
 
     command_end: int = 0
@@ -214,8 +220,9 @@ def audit_venue(
 ) -> AuditReport:
     """Audit one partition or all, with up to `jobs` processes. The outcome does not depend on `jobs`.
 
-    With a `request`, the report has digests. With `previous`, whose log this one must continue, the replays start
-    where that audit has ended. Raises DifferenceError at the first difference, and as DigestPlan does.
+    With a `request`, the report has digests. With `previous`, the replays start where that audit has ended, so the log
+    must continue the previous audit's log. Raises DifferenceError at the first difference, and the errors of
+    DigestPlan.
     """
     if only is not None:
         check_partition(venue, only)
@@ -226,8 +233,8 @@ def audit_venue(
     check_configured(venue.file, venue.partitions, with_records)
     check_symbol_partitions(venue, log)
     ends = log_ends(log)
-    # The logs of several sequencers are read one after the other, so one may have had an effect whose cause the other
-    # still lacked. A second pass finds the cause of every record below `ends`.
+    # The logs of several sequencers are read one after the other. So the first pass may have found an effect in one
+    # log, but not its cause in another. A second pass finds the cause of every record below `ends`.
     log.refresh()
     if previous is not None:
         log = JoinedHistory(previous, log)
@@ -238,11 +245,13 @@ def audit_venue(
     users = [name for name in audited if name in venue.user_partitions]
     groups: dict[str, list[str]] = {}
     for name in audited:
-        group = users if name in users else [name]  # together, because the same decoders write to all of them
+        # The user partitions are audited together, because the same decoders write to all of them.
+        group = users if name in users else [name]
         groups[", ".join(group)] = group
     tasks: dict[str, Task[Any]] = {} if plan is None else {**plan.tasks}
     tasks |= {key: partial(audit_group, group) for key, group in groups.items()}
-    # The largest first, but the user partitions last: their many records are the cheapest to derive.
+    # Start the slowest tasks first. These are the largest partitions, except for the user partitions, whose records are
+    # many but cheap to derive.
     longest = sorted(groups, key=lambda key: (groups[key] is users, -ends[groups[key][0]]))
     records = sum(_count_new(log, previous, name, ends[name]) for name in (audited if plan is None else selected))
     results = run_tasks(tasks, count_progress(log, previous, progress), jobs, records, longest)
@@ -262,7 +271,10 @@ def audit_venue(
 
 
 def count_progress(log: History, previous: PreviousAudit | None, progress: Progress) -> Progress:
-    """Return a function that takes positions, and reports numbers of new records. A step begins with its partition."""
+    """Wrap `progress` so that it takes positions, but reports counts of the records since the previous audit.
+
+    The name of each step must begin with its partition.
+    """
 
     def report(step: str, position: int, end: int) -> None:
         count = partial(_count_new, log, previous, step.split()[0])
@@ -272,7 +284,7 @@ def count_progress(log: History, previous: PreviousAudit | None, progress: Progr
 
 
 def _count_new(log: History, previous: PreviousAudit | None, partition: str, end: int) -> int:
-    """Count the records below `end` that follow the previous audit. A restore skips far more positions than it has."""
+    """Count the records below `end` that follow the previous audit. Lost ranges are huge, but have no records."""
     first = 0 if previous is None else previous.end_of(partition)
     skipped = sum(max(0, min(stop, end) - max(start, first)) for start, stop in log.partitions[partition].lost_ranges)
     return max(0, end - first - skipped)
@@ -293,7 +305,8 @@ def _audit_group(
         name: PartitionAudit(log, name, venue.decoders.values(), venue.partitions, from_checkpoint, shared, scope)
         for name in names
     }
-    # In the order of time, so that a replay holds little output for one partition while another is compared.
+    # Advance the partitions together, in time order. Otherwise a replay would have to buffer its output for one
+    # partition while another is compared.
     for _ in merge(*(audit.step(log, ends[name], log_ends(log), progress) for name, audit in audits.items())):
         pass
     try:
@@ -302,7 +315,7 @@ def _audit_group(
             for name, audit in audits.items()
         }
     except (CheckFailedError, LogError) as error:
-        return error  # raised last, because a difference in any partition's published output takes precedence
+        return error  # The caller raises this last, because a difference in any partition's output takes precedence.
 
 
 def unique_results(audited: Iterable[AuditedStream]) -> list[AuditedStream]:
@@ -316,11 +329,14 @@ def log_ends(log: History) -> Mapping[str, End]:
 
 
 def published_input_end(log: History, spec: DecoderSpec, partition: str, suspect: int = 0) -> End:
-    """Return the end of the input that a pair's latest checkpoint or published output covers.
+    """Return the end of the input that a decoder's latest checkpoint or published output covers.
 
-    Only later positions can be quarantined or given to another version. The installed decoder replays the input since
-    the checkpoint. Raises DifferenceError if it does not reproduce the output, and NotComparableError if it crashes.
-    The record at `suspect`, which may never end, is applied only if the earlier ones do not explain the output.
+    Only later positions can be quarantined or given to another version. To find that end, the installed decoder replays
+    the input since the checkpoint. Raises DifferenceError if it does not reproduce the output, and NotComparableError
+    if it crashes.
+
+    `suspect` is the position of a record on which the decoder may hang. That record is applied only if the earlier
+    records do not account for all of the output.
     """
     end = End(0)
     for target in log.partitions:
@@ -353,7 +369,11 @@ def _anchor_at(checkpoint: LoggedCheckpoint | None) -> Anchor:
 
 
 class _Source:
-    """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
+    """The replays of one decoder over one input partition.
+
+    One replay begins where the audit starts. A full audit has another for each *takeover*, which is the checkpoint at
+    which a new decoder version took over.
+    """
 
     def __init__(
         self, log: History, spec: DecoderSpec, name: str, from_checkpoint: bool, scope: _Scope = _OPEN_ENDED
@@ -366,17 +386,20 @@ class _Source:
         self.log = log
         self.input_end = End(0)
         self.suspect = 0
-        """A position at which a run is split, so that its record is not applied along with the earlier ones."""
+        """The position of a record that may hang the decoder.
+
+        The run that contains it is split there, so that the earlier records can be applied without it.
+        """
         self.recent: RecentRuns | None = None
         make = partial(spec.factory, name)
         fresh = make()
         self.kind, self.version, self.reads = fresh.kind, fresh.version, cache(fresh.reads)
         self.decisions = logged_decisions(log, fresh.kind, name)
         self.is_strict = from_checkpoint
-        """Whether another version's output must match too: upgrade checks compare the installed code with it."""
+        """Whether a mismatch in another version's output is an error too. Upgrade checks rely on that."""
         self.states: dict[str, AuditedStream] = {}
         self._converted: dict[bytes, bytes] = {}
-        """The last result of `convert_digest`, which the other replica's checkpoint needs too."""
+        """Caches the last result of `convert_digest`, because the other replica's checkpoint has the same digest."""
         find_nearest = partial(list_nearest, log, self.kind, name)
         if scope.previous is not None:
             candidates = self._find_continuation(scope.previous)
@@ -386,7 +409,8 @@ class _Source:
         _, first_cut, _ = starts[0]
         takeovers = [] if from_checkpoint else [entry.first for entry in self.decisions.version_ranges[1:]]
         restored = (restore_first_usable(log, make, find_nearest(it)) for it in takeovers if it > first_cut.end)
-        # None may replace the first start, because no replay would lead to its state.
+        # Ignore a takeover checkpoint that is not after the first start. No replay would reach it, so its state would
+        # be trusted without being verified.
         starts += ((decoder, cut, checkpoint) for decoder, cut, checkpoint in restored if cut.end > first_cut.end)
         self.replays: list[_Replay] = []
         following: Cut | None = None
@@ -399,7 +423,11 @@ class _Source:
         self.begin = self.replays[0].begin
 
     def _copy(self, decoder: Decoder) -> Decoder:
-        """Keep only what a snapshot shows, which is what is compared. Restoring a forged one may leave more behind."""
+        """Return a copy of a decoder, made through its snapshot.
+
+        Only the snapshot is compared. Restoring a forged checkpoint could leave hidden state, which the copy does not
+        have.
+        """
         copy = self.spec.factory(self.name)
         copy.restore({part.name: part.encode() for part in decoder.snapshot()})
         return copy
@@ -420,13 +448,19 @@ class _Source:
         return self._converted[named.digest]
 
     def has_other_filter(self, version: str) -> bool:
-        """Return whether `version` is this projection with another filter, which is part of its state."""
+        """Return whether `version` is this projection with another filter.
+
+        The filter is part of a projection's state, so the checkpoints of such a version cannot match.
+        """
         _, _, own_filter = self.version.partition("+")
         _, _, other_filter = version.partition("+")
         return own_filter not in ("", other_filter)
 
     def _find_continuation(self, previous: PreviousAudit) -> Iterable[LoggedCheckpoint]:
-        """Return the anchor, or earlier checkpoints if a new record refers to input before it."""
+        """Return the checkpoints from which to continue the previous audit.
+
+        Normally that is the anchor. If a new record refers to input before the anchor, it is an earlier checkpoint.
+        """
         anchor = previous.state.anchors.get(name_pair(self.kind, self.name), Anchor())
         if not anchor.end:
             return ()
@@ -450,7 +484,7 @@ class _Source:
         return merge(*streams, key=lambda record: record.position)
 
     def extend_input(self, log: History, end: End, recent: RecentRuns | None = None) -> None:
-        """Extend the input to `end`. If the comparison reads the same partition, `recent` has what it has read."""
+        """Extend the input to `end`. `recent` is the comparison's cache, if that reads the same partition."""
         self.log, self.input_end, self.recent = log, end, recent
 
     def read_input(self, first: Position, end: End) -> Iterator[ReadRun]:
@@ -461,7 +495,7 @@ class _Source:
 
     def read_checkpoints(self, first: End) -> Iterator[LoggedCheckpoint]:
         """Iterate over the checkpoints at or above the input position `first`, ordered by cut."""
-        if self.is_strict:  # it has started at the latest checkpoint, and trusts all before
+        if self.is_strict:  # this audit started at the latest checkpoint, and trusts all earlier ones
             return checkpoints_from(self.log, self.kind, self.name, first)
         audited = None if self.scope.previous is None else self.scope.previous.log
         return sort_checkpoints(self.log, audited, self.kind, self.name, first)
@@ -476,7 +510,10 @@ class _Source:
         """Compare output records from index `start` of a run, and return how many consecutive ones matched.
 
         The count may stop short of the run's end. It is 0 if the record at `start` precedes the first replay or lies in
-        an unproved range. Only that record can raise an error, so errors are raised in position order.
+        an unproved range.
+
+        A mismatch raises an error only if it is at `start`. A later mismatch just ends the count, and is raised by the
+        next call. Errors are thus raised in position order.
         """
         stop = len(run.payloads)
         for replay in reversed(self.replays):
@@ -488,7 +525,7 @@ class _Source:
 
 
 class _Replay:
-    """The installed decoder over the input from the cut `begin` to the cut `following`, or to the end of the input."""
+    """A replay by the installed decoder, from the cut `begin` to the cut `following` or the end of the input."""
 
     def __init__(self, source: _Source, decoder: Decoder, begin: Cut, following: Cut | None, anchor: Anchor) -> None:
         self._source = source
@@ -506,7 +543,7 @@ class _Replay:
         self._digest_cache: dict[str, bytes] = {}
         self._open_snapshots = cache(partial(LoggedSnapshots, source.log))
         self._is_last = following is None and source.scope.command_end > 0
-        """Whether no later replay will compare the checkpoints at or beyond the end of the input."""
+        """Whether this is the last replay of a log with fixed ends. It must check all remaining checkpoints too."""
         self._has_started = False
         self.anchor = anchor
         """The last checkpoint that has matched in every respect, or else the one at `begin`."""
@@ -516,7 +553,7 @@ class _Replay:
         self._checked_end: End | None = None
         """The position at which the invariants were last checked."""
         self.violation: Violation | None = None
-        """Only the first, because later ones may follow from it."""
+        """The first violation of an invariant. Later ones are not kept, because they may follow from the first."""
 
     @property
     def _end(self) -> End:
@@ -591,8 +628,8 @@ class _Replay:
     def _replay(self, first: End, end: End) -> Iterator[bool]:
         """Apply the input from `first` to `end`, and compare the state at each replica checkpoint on the way.
 
-        Yields True after each run, and before a state comparison or a crash report. The output so far can then be
-        compared first, so that the earliest fault is the one reported.
+        Yields True after each run, and before it reports a crash. The caller can then compare the output so far before
+        any state is compared, so that the earliest fault is the one reported.
         """
         source = self._source
         checkpoints = source.read_checkpoints(first)
@@ -638,8 +675,9 @@ class _Replay:
     def _is_check_due(self, end: End) -> bool:
         """Return whether to check the invariants at the end of the input so far.
 
-        A continuous audit reaches its end all the time. It often passes a position before the checkpoint of it is
-        published, and then makes up for that check.
+        An audit with fixed ends always does. A continuous audit reaches the end of its input all the time, so it checks
+        only once per checkpoint. It often passes a checkpoint's position before that checkpoint is published. It then
+        does the missed check here.
         """
         if self._matcher is None:
             return False
@@ -649,7 +687,7 @@ class _Replay:
         return unchecked is not None and unchecked.end <= end
 
     def _check_invariants(self, end: End) -> None:
-        """Note a violation in the state at `end`. The checkpoints of both replicas at one position share a check."""
+        """Check the invariants at `end`, and keep any violation. Both replicas' checkpoints there share one check."""
         if self._matcher is None or self.violation is not None or end == self._checked_end:
             return
         if reason := self._matcher.find_violation():
@@ -681,15 +719,17 @@ class _Replay:
     def _find_version(self, checkpoint: LoggedCheckpoint) -> str:
         """Return the version that has computed a checkpoint's state."""
         source, label = self._source, checkpoint.checkpoint_record.version
-        # Any other label is no excuse, because a replica resumes from a checkpoint of any version.
+        # Believe the checkpoint's version label only if that version could have run up to here. Otherwise a false label
+        # would exempt a forged checkpoint from the comparison, although a replica would resume from it.
         if label != source.version and source.decisions.could_reach(label, checkpoint.end):
             return label
-        if self._is_takeover(checkpoint.end):  # the next version may have saved the state that it took over
+        # At a takeover, the new version may have saved the state, but the old version computed it.
+        if self._is_takeover(checkpoint.end):
             return source.decisions.version_at(checkpoint.end - 1) or source.version
         return source.version
 
     def _compare_other_version(self, checkpoint: LoggedCheckpoint, version: str) -> bool:
-        """Return whether another version's checkpoint was compared and has matched. Note the first mismatch."""
+        """Compare another version's checkpoint if possible, and return whether it matched. Keep the first mismatch."""
         source = self._source
         is_due = checkpoint.record.position < source.scope.command_end or self._is_takeover(checkpoint.end)
         if source.is_strict or not is_due or source.has_other_filter(version):
@@ -704,7 +744,7 @@ class _Replay:
         except LogError as error:
             if error.retryable:
                 raise
-            return False  # no replay starts from a snapshot that cannot be read
+            return False  # an unreadable snapshot is harmless, because no replay can start from it
         return True
 
     def _compare_state(self, checkpoint: LoggedCheckpoint, *, converts: bool) -> None:
@@ -730,7 +770,11 @@ class _Replay:
             raise self._reject(checkpoint, f"a snapshot with this digest, but: {reason_of(error)}") from error
 
     def _compare_cut(self, checkpoint: LoggedCheckpoint, cut: Cut) -> None:
-        """Compare the ends of the output streams, which no digest covers. A replay from the cut skips all below."""
+        """Compare the ends of the output streams in a checkpoint's cut with those of the replay.
+
+        The state digest does not cover them. A replay that starts at the cut skips all output below these ends, so a
+        false end could hide forged records.
+        """
         source, is_written = self._source, True
         for destination in sorted({*cut.emitted, *self._next_outputs, *self._waiting}):
             (target, stream), stated = destination, cut.emitted.get(destination, 0)
@@ -755,8 +799,10 @@ _Sources = dict[tuple[str, str], _Source]
 class PartitionAudit:
     """Compares the records of one partition with replays of the decoders that write to it.
 
-    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`. Audits with
-    the same `shared` replay each decoder once. All of them must be created before any advances.
+    `decoders` and `partitions` are those of the whole venue. The verified range is `start` to `proved`.
+
+    Audits that get the same `shared` dict share their replays, so that each decoder is replayed once. Create all of
+    these audits before advancing any of them.
     """
 
     def __init__(
@@ -789,7 +835,7 @@ class PartitionAudit:
                 if "*" not in pattern and pattern not in optional:  # report it even if it is empty
                     self._result_for(pattern, source)
         self._followers = [source for source in self._sources if source.name == partition and source.begin.end == 0]
-        """The sources whose input is read together with the output.
+        """The sources whose input is in the audited partition. They read it from the cache of recent runs.
 
         A source that starts at a checkpoint is not among them, because its input begins before the compared range.
         """
@@ -901,7 +947,8 @@ class PartitionAudit:
             if not any(source.begin.end for source in self._sources):
                 return Position(0)
             return min(self._first_output_position(log, source) for source in self._sources)
-        # No later than the previous end, so that a new record is found even in a stream that no decoder writes.
+        # Start no later than the end of the previous audit, so that a new record is found even in a stream that no
+        # decoder writes.
         end = previous.end_of(self._partition)
         return Position(
             min((self._first_output_position(previous.log, it) for it in self._sources if end), default=end)

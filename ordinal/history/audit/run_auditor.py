@@ -17,7 +17,7 @@ from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStat
 from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, DurableEnds, merge_durable_ends
 
 _NICENESS = 10
-"""Gives the auditor a lower CPU priority than the trading processes."""
+"""The auditor's nice value, which gives it a lower CPU priority than the trading processes."""
 log = logger()
 
 

@@ -31,13 +31,13 @@ _Result = TypeVar("_Result")
 Task = Callable[[Progress], _Result]
 
 MIN_RECORDS = 50_000
-"""A log with fewer records is audited without workers, whose start would take about as long as the audit."""
+"""The fewest records for which workers are used. For less, starting them takes about as long as the audit."""
 _IDLE_S = 30.0
-"""How long a worker may be asleep or stopped. It outlasts the retries of a read from NATS."""
+"""How long a worker may be asleep or suspended before it is killed. This is longer than the retries of a NATS read."""
 _OVERDUE_S = 600.0
-"""How long a busy worker may report no progress. The second worker of a task has twice as long."""
+"""How long a busy worker may report no progress before it is killed. The retry of its task gets twice as long."""
 _YOUNG_OBJECTS = 100_000
-"""The new objects after which garbage is collected. A replay makes many objects, and hardly any reference cycles."""
+"""The garbage collector's threshold. It is high, because a replay makes many objects but hardly any cycles."""
 _READ_BYTES = 64 * 1024
 _PROGRESS, _RETURNED, _RAISED = range(3)
 
@@ -45,11 +45,11 @@ _PROGRESS, _RETURNED, _RAISED = range(3)
 def run_tasks(
     tasks: Mapping[str, Task[_Result]], progress: Progress, jobs: int, records: int, longest: Sequence[str] = ()
 ) -> dict[str, _Result]:
-    """Return the result of each task on a log with `records` records, by name, using at most `jobs` processes.
+    """Run the tasks in at most `jobs` processes, and return their results by name.
 
-    The tasks are pickled, together with the loaded log that they refer to, so all workers see the same ends. Workers
-    begin with the `longest` tasks, so that the others fill the gaps at the end. As in a sequential loop, the error
-    raised is that of the first of `tasks` that fails.
+    `records` is the size of the log. The tasks are pickled together with the loaded log, so all workers see the same
+    ends. The `longest` tasks start first, so that the shorter ones fill the gaps at the end. If several tasks fail, the
+    error of the first in `tasks` is raised, as in a sequential loop.
     """
     if records < MIN_RECORDS:
         return {name: task(progress) for name, task in tasks.items()}
@@ -162,9 +162,10 @@ class _Pool:
 
 
 class _Worker:
-    """A process that is sent all tasks, and then one name at a time. It replies with progress and an outcome.
+    """A worker process. It is sent all tasks first, and then the name of one task at a time to run.
 
-    The socket never blocks, because the process could be stuck in the middle of a message.
+    It replies with progress reports and the outcome. The socket is non-blocking, because the worker could hang in the
+    middle of a message.
     """
 
     task: str
@@ -193,7 +194,7 @@ class _Worker:
         self.watch = ChildWatch(self._process.pid, _IDLE_S, self._overdue_s)
 
     def exchange(self) -> list[tuple[int, Any]]:
-        """Send what the socket takes, and return the kind and value of each new message. Raises EOFError."""
+        """Send as much as the socket accepts, and return the kind and value of each new message. Raises EOFError."""
         if self.unsent:
             with suppress(BlockingIOError, ConnectionError):
                 del self.unsent[: self.socket.send(self.unsent)]
@@ -217,7 +218,7 @@ class _Worker:
 
 
 class _ErrorPickler(pickle.Pickler):
-    """Copies an exception's attributes. By default, pickle calls its constructor with only the message."""
+    """Pickles an exception with its attributes. By default, pickle would call its constructor with only the message."""
 
     def reducer_override(self, value: object) -> Any:
         if isinstance(value, Exception):
@@ -226,7 +227,10 @@ class _ErrorPickler(pickle.Pickler):
 
 
 def _work() -> None:
-    """Run a worker. Its standard input is the socket, which stays open until the exit code is decided."""
+    """Run a worker. Its standard input is the socket to the parent.
+
+    The worker uses a duplicate of that descriptor, so the parent sees EOF only once the process has exited.
+    """
     exit_with_supervisor()
     set_up_logging("ordinal", "critical")
     with socket.socket(fileno=os.dup(0)) as parent:

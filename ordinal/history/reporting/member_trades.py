@@ -1,6 +1,7 @@
 """The rows of a member's trade file: its side of each trade, bust and correction, with all fees, and each settlement.
 
-Rate fees are on the tape. The fees of the ledger's `trade_fee` function are the rest of what the ledger has charged.
+There are two kinds of fees. Rate fees are stated on the tape. Function fees come from the ledger's `trade_fee`
+function. They are computed here as all fees that the ledger has charged, minus the rate fees.
 """
 
 from collections import Counter
@@ -73,7 +74,7 @@ class MemberTrades:
     def _add_function_fees(self, rows: list[MemberTradeRow], fees: tuple[str, str] | None) -> None:
         if fees is None:
             self._unknown_fees += len(rows)
-        else:  # a function charges an account, so the first row of a self-trade has the fees of both sides
+        else:  # a function charges per account, not per side, so a self-trade's first row gets the whole fee
             rows[0].function_fee, rows[0].function_fee_base = fees
 
     def describe(self) -> Coverage:
@@ -112,14 +113,15 @@ class _LedgerFees:
         self._scales = scales
         self._amendments: dict[str, AmendmentIndex] = {}
         self._readers: dict[str, tuple[_Booking | None, Iterator[_Booking]]] = {}
-        """By symbol partition: the next trade in the ledger, and those after it. They have the order of the tape."""
+        """By symbol partition: the next booked trade, and an iterator over the later ones, in the order of the tape."""
 
     def find(
         self, event: TapeEvent, trade: Trade | TradeAmended, rate_fees: Iterable[Fee | None]
     ) -> tuple[str, str] | None:
         """Return the fees in the quote asset and the base asset, or None if the trade's transactions are missing.
 
-        Like a rate fee, that of a correction is the new fee, and that of a bust the fee that it reverses.
+        For a correction, this is the new fee. For a bust, it is the fee that is reversed. Rate fees are stated the same
+        way.
         """
         if isinstance(trade, Trade):
             bookings = self._find_trade(event.partition, trade)
@@ -156,7 +158,7 @@ class _LedgerFees:
         return [booking] if booking is not None and (booking.trade.cause, booking.trade.number) == wanted else []
 
     def _find_history(self, event: TapeEvent, amendment: TradeAmended) -> list[_Booking]:
-        """Return the bookings of a trade up to that of an amendment, or none if one is missing."""
+        """Return the bookings of a trade and of its amendments up to this one, or [] if any booking is missing."""
         wanted = amendment.trade_cause, amendment.trade_number
         history, partition = self._history, event.partition
         if partition not in self._amendments:
@@ -177,7 +179,10 @@ class _LedgerFees:
         return bookings if len(bookings) == len(causes) and type(bookings[0].trade) is TradeExecuted else []
 
     def _search(self, partition: str, cause: int, time: UtcNs, value: str) -> Iterator[_Booking]:
-        """Yield a symbol partition's bookings that may contain `value`, from before the trade at `cause` and `time`."""
+        """Yield the bookings of a symbol partition's trades that may contain `value`.
+
+        The search starts a little before the trade with this `cause` and `time`.
+        """
         since = Timeline(self._history, partition).correct(cause, time) - CLOCK_MARGIN_NS
         first = find_by_time(self._history, CLEARING, since, self._end)
         source = trades_stream(partition)

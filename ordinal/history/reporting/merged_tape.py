@@ -1,7 +1,7 @@
 """Reads the trade tapes of all symbol partitions as one sequence, for a trading day or from a cut.
 
-A partition's day ends where its matcher ends it: at the first clock tick or request at or after `day_end`. The
-expiries belong to the day that ends, and the request to the next.
+A partition's day ends where its matcher ends it: at the first clock tick or request at or after `day_end`. The expiries
+that this record triggers belong to the day that ends. The request itself belongs to the next day.
 """
 
 import re
@@ -44,7 +44,7 @@ from ordinal.history.audit.workers import Progress
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000
 EARLIER_RECORDS = 20_000
-"""The tape records of a partition that are read to count what the default day leaves out."""
+"""The most tape records per partition that are read to count the trades of earlier days, which a report omits."""
 
 
 class TapeEvent(NamedTuple):
@@ -57,11 +57,14 @@ class TapeEvent(NamedTuple):
 
 
 class Coverage(msgspec.Struct, frozen=True):
-    """The range that a report covers. `day` is None if it starts at a cut and is not limited to a day.
+    """The range that a report covers.
 
-    `start_cut` and `end_cut` are in the form of `format_cut`. `complete` is set if the day can gain no more records.
-    `held_back` counts the durable tape records of the range that follow `end_cut`. `omits_earlier_days` is set if no
-    day was chosen, and an earlier one than `day` may have rows. `notes` say what is missing and why, for display.
+    - `day` is None if the range is not limited to a day.
+    - `start_cut` and `end_cut` are in the form of `format_cut`.
+    - `complete` is set if the day can gain no more records.
+    - `held_back` counts the durable tape records that are in the range but after `end_cut`, and so were not reported.
+    - `notes` say what is missing and why, for display.
+    - `omits_earlier_days` is set if the user chose no day, and a day before `day` may have rows.
     """
 
     day: date | None
@@ -130,7 +133,7 @@ class MergedTape:
         self._held_back = 0
 
     def read(self, progress: Progress) -> Iterator[TapeEvent]:
-        """Yield the records in merge order, up to the point that all partitions have passed."""
+        """Yield the records in merge order. Stop at the latest sequencing time that every partition has passed."""
         merge = self._merge
         readers = {name: self._read_runs(name, progress) for name in self._ends}
         while (name := merge.next_partition) is not None:
@@ -185,7 +188,7 @@ class MergedTape:
         )
 
     def _describe_earlier_days(self, participant: str | None) -> str | None:
-        """Return what the tapes have before the start and how to get it, or None if that would give no row."""
+        """Return a note on what earlier days contain and how to get it, or None if they would add no rows."""
         trades, has_orders, is_exact = 0, False, True
         try:
             for name, start in self._start.items():
@@ -258,7 +261,10 @@ class MergedTape:
 
 
 class DayBoundary(NamedTuple):
-    """The tape records below `position` belong to earlier days. If `is_final`, no later tape record does."""
+    """The position on a tape at which a day ends. The tape records below `position` belong to that day or earlier.
+
+    `is_final` is set if the matcher can write no more records for that day.
+    """
 
     position: End
     is_final: bool
@@ -295,14 +301,15 @@ def decode_tape_at(partition: str, position: int, payload: bytes) -> TapePayload
 
 
 def _find_response(history: History, partition: str, first: Position, stop: int, end: End) -> int | None:
-    """Return the position below `end` of the first response to a request from `first` up to `stop`, or None."""
+    """Return the position of the first response to any request in [`first`, `stop`), or None. Read up to `end`."""
     records = _read_tape(history, partition, first, end)
     for position, record in records:
         if record.cause >= stop:
             return None
         if record.cause < first or find_request(record) is None:
             continue
-        # An order that still waits for funds at the end of its day is accepted just before it expires.
+        # Skip the acceptance of an order from the old day. An order that still waits for funds at the end of its day is
+        # accepted just before it expires.
         is_from_earlier_day = isinstance(record, OrderAccepted) and record.order_position < first
         if not (is_from_earlier_day and any(_is_ended_by_venue(following) for _, following in islice(records, 1))):
             return position
@@ -328,7 +335,7 @@ def _read_tape_before(history: History, partition: str, end: End) -> Iterator[Ta
 
 
 def _find_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:
-    """Return the end of `cause` and its tape records, and whether the tape continues with a later cause."""
+    """Return the position after `cause` and all of its tape records, and whether a later cause has tape records."""
 
     def read(index: int) -> Record:
         return next(history.stream_records(partition, trade_tape.STREAM, StreamPosition(index)))
@@ -346,7 +353,10 @@ def _find_effects_end(history: History, partition: str, cause: Position) -> tupl
 
 
 def _scan_effects_end(history: History, partition: str, cause: Position) -> tuple[End, bool]:
-    """Like `_find_effects_end`, but read forward. This shows whether removed records lie before or after `cause`."""
+    """Do what `_find_effects_end` does, but by reading forward from `cause`.
+
+    Unlike the binary search, this works if retention has removed only records before `cause`.
+    """
     end = End(cause + 1)
     for position, record in _read_tape(history, partition, cause, history.partitions[partition].end):
         if record.cause > cause:

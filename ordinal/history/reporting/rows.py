@@ -65,7 +65,7 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
     OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
 }
-"""The event name of each report that changes an order, and the resulting status unless the quantities determine it."""
+"""For each type of report: the event name, and the order's new status, or None if the quantities determine it."""
 
 
 class OrderEventRow(msgspec.Struct, gc=False):
@@ -195,7 +195,7 @@ def build_settlement_row(partition: str, record: ContractSettled) -> MemberTrade
 
 
 def _is_preserved_in_csv(text: str) -> bool:
-    """Return whether a reader that strips spaces gets the member's own bytes from the text's cell."""
+    """Return whether text survives a round trip through CSV unchanged, even if the reader strips spaces."""
     return text.isascii() and escape_cell(text).strip() == text
 
 

@@ -36,7 +36,7 @@ from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import TradeRow, build_trade_row
 
 SELF_TRADES_SHOWN = 100
-"""The self-trades that the table shows. `--json` lists all."""
+"""The maximum number of self-trades that are printed. `--json` lists all."""
 
 _MEMBER_CANCELS = (CancelReason.REQUESTED, CancelReason.MASS_CANCEL)
 _IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
@@ -127,7 +127,8 @@ class _Activity:
             self._first_trade = self._first_trade or (report.cause, report.trade_number)
             self._count(position, 0, 0)
         elif isinstance(report, FillAmended):
-            if self._first_trade and (report.trade_cause, report.trade_number) >= self._first_trade:  # it was counted
+            # Adjust the totals only if the amended trade is in the analyzed range, and so was counted.
+            if self._first_trade and (report.trade_cause, report.trade_number) >= self._first_trade:
                 self._traded_volume -= report.old_quantity - report.quantity
                 if not report.cum_qty:
                     self._transactions -= 1
