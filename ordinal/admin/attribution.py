@@ -27,7 +27,10 @@ def encode_checked(record: Payload) -> bytes:
 
 
 def build_attribution(by: str | None, why: str) -> Attribution:
-    """Attribute a command to this process's Unix user. Anyone can pass any `by`, so that only extends the reason."""
+    """Attribute a command to this process's Unix user.
+
+    `by` is a name that nobody has verified. It is therefore appended to the reason, and not recorded as the author.
+    """
     if by:
         why = f"{why} (by {by})" if why else f"by {by}"
     return Attribution(name_own_user(), why)

@@ -50,25 +50,31 @@ class ByCompId(Request, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """One request of `who`, which is `user:NAME` or `token:NAME`. The writer and the queues are the service's."""
+    """The context of one request. `who` is its author: `user:NAME` or `token:NAME`.
+
+    The writer and the queues belong to the service, and are shared by all requests.
+    """
 
     who: str
     deployment: Deployment
     writer: VenueWriter
     queries: LogQueries
-    """Reads the log in the name of `who`. No kill switch, halt or cancel may use it."""
+    """Runs queries of the log for `who`. A query can be slow, so no kill switch, halt or cancel may use this."""
     hashing: FairQueue
-    """Held while a password is hashed, so that one author cannot occupy the process's threads."""
+    """The lock for hashing passwords. Authors take turns, so that no author can occupy all the process's threads."""
     changing: FairQueue
-    """Held during a change of entities."""
+    """The lock that is held during a change of entities."""
     amending: FairQueue
-    """Held from the check of a bust, correction or settlement until it is published, as two may overdraw together."""
+    """The lock that is held from the overdraft check of a bust, correction or settlement until it is published.
+
+    Without it, two commands could each pass the check, and together overdraw a member.
+    """
     share_reader: Callable[[str], AbstractAsyncContextManager[OperatorPeer]]
     """Lends a connection to one partition, only for reading. Other requests may use it at the same time."""
     news: NewsPublisher
     streams: StreamSource
     authorize: Callable[[], Token | None] = lambda: None
-    """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role."""
+    """Returns the request's token, if any. Raises ApiError if the token has been revoked or has lost its role."""
     role: TokenRole | None = None
     """The role that the request's token had when the request began."""
     is_served_in_safe_mode: bool = False
@@ -76,9 +82,9 @@ class Context:
     creates_only: bool = False
     """Whether the request has the header `If-None-Match: *`."""
     idempotency_key: str = ""
-    """Only news needs it. The service handles the keys of other requests."""
+    """The request's idempotency key. Only the handler for news reads it; the service deduplicates other requests."""
     names: dict[str, PartitionNames] = field(default_factory=dict)
-    """What the service's kill switches and halts have read so far."""
+    """A cache of the names in each partition's reference data, which kill switches and halts look up."""
 
     @property
     def venue(self) -> Venue:
@@ -96,7 +102,10 @@ class Context:
         return self.role == "onboarding"
 
     def require_administrator(self, privilege: str | None) -> None:
-        """Raise ApiError if the request uses a privilege, and has a token that is not an administrator's."""
+        """Raise ApiError if `privilege` is given, and the request's token is not an administrator's.
+
+        `privilege` describes what needs that role. A request without a token is always allowed.
+        """
         if privilege and self.role not in (None, "administrator"):
             raise ApiError("forbidden", f"{privilege}: this needs the role administrator, not {self.role}")
 
@@ -116,7 +125,7 @@ class Context:
 
 
 async def wait_for_gateways(peer: OperatorPeer, location: str, has_applied: Callable[[GatewayStatus], bool]) -> None:
-    """Wait until the running gateways have applied the records at `location`. Others apply them at start-up."""
+    """Wait until the running gateways have applied the records at `location`. Stopped ones do so when they start."""
     gateways = [gateway.name for gateway in peer.venue.processes_running("gateway")]
     async for _ in repeat_until_timeout():
         statuses = await poll_statuses(peer.statuses, gateways, GatewayStatus)
@@ -127,10 +136,12 @@ async def wait_for_gateways(peer: OperatorPeer, location: str, has_applied: Call
 
 
 async def wait_for_tokens(peer: OperatorPeer, end: int, *, is_revocation: bool = False) -> str:
-    """Wait until the HTTP servers that respond have read the plan log up to `end`, and so accept the same tokens.
+    """Wait until the HTTP servers have read the plan log up to `end`, so that they all accept the same tokens.
 
-    Return a warning for the reply if some have not. An error would lose the secret of a new token.
-    A server that is hung or cut off is not waited for, because the caller has the claim. But a revocation names it.
+    If some have not, return a warning for the reply. Raising an error instead would lose the secret of a new token.
+
+    A server that does not respond is not waited for, because the caller holds the claim of the plan log, and blocks all
+    other changes. With `is_revocation`, the warning names such servers too: they may still accept the token.
     """
     servers = (*peer.venue.processes_running("ledger"), *peer.venue.processes_running("monitor"))
     behind = [process.name for process in servers]

@@ -27,15 +27,21 @@ _KEY = re.compile(r"[!-~]{1,128}")
 _REMEMBERED_REQUESTS = 10_000
 _STORED_CHARACTERS = 2_000
 _FINAL_CODES = ("rejected", "outcome_unknown", "internal_error")
-"""The errors of a request that may have been recorded. Any other has changed nothing."""
+"""The error codes with which a request may have been recorded in the log. A retry gets the same error again.
+
+A request that fails with any other code has changed nothing, so its key is freed and a retry runs.
+"""
 _URGENT_S = 1.0
-"""How long an urgent command waits for its key, and then for its outcome, to be stored."""
+"""An urgent command's timeout for storing its key, and again for storing its outcome."""
 
 _Run = Callable[[], Awaitable[bytes]]
 
 
 class RequestJournal:
-    """The latest requests that had a key. Its stream is held only to write a record, not while a request runs."""
+    """Stores the idempotency keys of the latest requests, and their outcomes, in a stream of the command partition.
+
+    The stream is claimed only while a record is written, and not while a request runs.
+    """
 
     def __init__(self) -> None:
         self._end = 0
@@ -44,12 +50,14 @@ class RequestJournal:
         self._queue = FairQueue()
 
     async def run_once(self, context: Context, call: AdminCall, run: _Run, is_urgent: bool = False) -> bytes:
-        """Return the response of `run`, or that of the first request with the same key. Raises ApiError.
+        """Return the response of `run`, or the stored response of the first request with this key. Raises ApiError.
 
-        An urgent command only stops trading, so running it twice is safer than not running it. It runs unless the
-        journal promptly shows a definite outcome, or has shown one before.
+        An urgent command only stops trading, so running it twice is safer than not running it. It is skipped only if
+        the first request is known to have succeeded or been rejected. If the stream does not respond promptly, the
+        outcomes that have already been read decide.
         """
-        context = replace(context, who=remove_comment(context.who))  # a colleague who uses sudo may repeat a command
+        # Keys are kept per verified author, so that a colleague can retry a command through sudo as the same user.
+        context = replace(context, who=remove_comment(context.who))
         who, key = context.who, call.idempotency_key
         starting = start_awaited(self._start(context, call, is_urgent))
         try:
@@ -77,19 +85,23 @@ class RequestJournal:
             await asyncio.gather(starting, return_exceptions=True)
 
     async def read_ahead(self, peer: OperatorPeer) -> None:
-        """Read what other nodes of a cluster have stored, without a claim. Raises CommandError.
+        """Read the keys that other nodes of a cluster have stored, without claiming the stream. Raises CommandError.
 
-        A client retries on another node when its own has failed, and the journal may then have no leader for a while.
+        When a node fails, its clients retry on another node. The stream may have no leader just then, so that node
+        should know their keys already.
         """
         known_end, end = self._end, (await peer.stream_ends(COMMAND)).get(REQUESTS, 0)
         if end > known_end:
             first = max(known_end, end - 2 * _REMEMBERED_REQUESTS)
             _, payloads = await peer.read_from(COMMAND, REQUESTS, first)
-            if self._end == known_end:  # otherwise a request has read them meanwhile
+            if self._end == known_end:  # otherwise a request has applied these records meanwhile
                 self._apply(payloads, first + len(payloads))
 
     async def _start(self, context: Context, call: AdminCall, is_urgent: bool) -> bytes | None:
-        """Return the response of an earlier request with the key, or store the key. Raises ApiError or CommandError."""
+        """Store a new key and return None, or return the response of an earlier request with that key.
+
+        None is also returned if an urgent command should run again. Raises ApiError or CommandError.
+        """
         who, key = context.who, call.idempotency_key
         digest = await _digest(context, call)
         try:
@@ -106,7 +118,7 @@ class RequestJournal:
         return _replay(digest, first_digest, outcome)
 
     async def _claim(self, peer: OperatorPeer) -> None:
-        """Own the stream and read its new records. All of them are durable, so a later epoch has them too."""
+        """Claim the stream and read its new records. After a claim they are durable, so no crash can lose them."""
         await peer.claim(COMMAND, REQUESTS)
         end = peer.end(COMMAND, REQUESTS)
         _, payloads = await peer.read_from(COMMAND, REQUESTS, min(end, max(self._end, end - 2 * _REMEMBERED_REQUESTS)))
@@ -125,7 +137,7 @@ class RequestJournal:
         self._forget_oldest()
 
     def _forget_oldest(self) -> None:
-        """Make room at the expense of the author with the most keys, so that it cannot displace those of others."""
+        """Evict the oldest keys of the author who has the most, so that no author can displace the keys of others."""
         if (excess := len(self._requests) - _REMEMBERED_REQUESTS) > 0:
             keys: dict[str, deque[str]] = defaultdict(deque)
             for who, key in self._requests:
@@ -135,8 +147,10 @@ class RequestJournal:
                 del self._requests[who, keys[who].popleft()]
 
     async def _store(self, context: Context, outcome: RequestEnded, timeout_s: float) -> None:
-        context = replace(context, authorize=lambda: None)  # a token that has lost its role may get it back, and retry
-        with suppress(CommandError, TimeoutError):  # the client still gets the outcome; only a retry will not
+        # Store the outcome even if the token has lost its role meanwhile. It may get the role back, and retry.
+        context = replace(context, authorize=lambda: None)
+        # If this fails, the client still gets the outcome. Only a retry will not find it.
+        with suppress(CommandError, TimeoutError):
             async with asyncio.timeout(timeout_s), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)
                 await peer.publish(COMMAND, REQUESTS, [encode(outcome)])
@@ -153,13 +167,18 @@ def _is_definite(outcome: RequestEnded | None) -> bool:
 
 
 async def _digest(context: Context, call: AdminCall) -> str:
-    """Identify a request. One that may have a password gets a slow hash, because a fast one would allow guessing it."""
+    """Return a hash that identifies a request.
+
+    A request that may contain a password gets a slow hash. With a fast one, a reader of the log could guess the
+    password by brute force.
+    """
     try:
         body = msgspec.json.encode(msgspec.json.decode(call.body or b"{}"), order="sorted")
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         body = call.body  # the route rejects it
     request = ascii((call.path, sorted(call.parameters.items()))).encode() + body
-    if call.method == "PATCH" or call.creates_only:  # the digests of other requests are those that 1.0 has stored
+    # Only these requests hash their method. All others must keep the digests that release 1.0 has stored.
+    if call.method == "PATCH" or call.creates_only:
         request = f"{call.method} {call.creates_only} ".encode() + request
     if b"password" in body:
         salt = hashlib.sha256(f"{context.who} {call.idempotency_key}".encode()).digest()
@@ -168,7 +187,7 @@ async def _digest(context: Context, call: AdminCall) -> str:
 
 
 def _shorten(response: bytes) -> str:
-    """Return what is stored of a response: no secret, and no more than fits in a record."""
+    """Return the part of a response to store: without any secret, and short enough to fit in a record."""
     result = msgspec.json.decode(response, type=Result)
     changes = result.changes if sum(map(len, result.changes)) <= _STORED_CHARACTERS else []
     return msgspec.json.encode(Result(result.message[-_STORED_CHARACTERS:], changes)).decode()

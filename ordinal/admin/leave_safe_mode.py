@@ -37,12 +37,13 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         now = await estimate_venue_time(context.venue, context.data_dir)
         due = [
             f"{result.symbol}: the announced result {result.price} has been due since {time_text(result.settles_at)}"
-            for result in list_due(state, max(now, time.time_ns()))  # after an old backup, venue time is behind
+            for result in list_due(state, max(now, time.time_ns()))  # venue time lags after an old backup is restored
         ]
         if due and not confirm:
             raise UsageError([*due, _REMEDY])
         try:
-            remove_request(context.data_dir)  # first, or a crash in between would bring safe mode back
+            # Remove the request for safe mode first. If a crash left it behind, the venue would enter safe mode again.
+            remove_request(context.data_dir)
         except OSError as error:
             problem = f"{error.filename or context.data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{problem}; safe mode stays on, so correct that and repeat the command") from error

@@ -40,9 +40,12 @@ from ordinal.config.entity_checks import list_names
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 
 REMEMBERED_NEWS = 10_000
-"""The latest items, whose idempotency keys are recognized."""
+"""The number of latest news items whose idempotency keys are remembered."""
 _BATCH_COPIES = 500
-"""A batch ends once it has this many copies for the user partitioner to write. Orders pass before the next."""
+"""The size at which a batch of news is full, counted in copies. The user partitioner writes one per recipient.
+
+The limit lets the partitioner forward order reports between two batches.
+"""
 
 
 class _Waiting(NamedTuple):
@@ -56,7 +59,7 @@ class _Waiting(NamedTuple):
 
 
 class _Arrivals:
-    """Collects the IDs of the items that arrive in some news streams of a user partition."""
+    """Subscribes to news streams of a user partition, and removes the ID of each item that arrives from `awaited`."""
 
     def __init__(self, awaited: set[str]) -> None:
         self.awaited = awaited
@@ -86,7 +89,7 @@ class NewsPublisher:
         self._task: asyncio.Task[None] | None = None
         self._end = 0
         self._keys: OrderedDict[tuple[str, str], tuple[bytes, str]] = OrderedDict()
-        """The digest and the ID of each item before `_end`, by author and key."""
+        """The digest and the ID of each remembered item, by author and key. The stream has been read up to `_end`."""
 
     async def publish(self, body: PublishNews, who: str, key: str, authorize: Authorize) -> str:
         """Return an item's ID once its recipients can read it. Raises ApiError, CommandError or LogError."""
@@ -111,10 +114,11 @@ class NewsPublisher:
                 async with operator_peer(self._deployment.venue, self._deployment.data_dir) as peer:
                     peer.authority = Authority(partial(_authorize_all, batch))
                     await self._publish_batch(peer, batch)
-            except Exception as error:  # each request reports it
+            except Exception as error:  # the error is passed to each request of the batch
                 for request in batch:
                     _resolve(request, error)
-                # The others would each wait as long for the same fault.
+                # Fail the waiting requests too. Otherwise each of them would wait for its own timeout on the same
+                # fault.
                 unsent = ApiError("not_ready", f"news: not published, so retry: {reason_of(error)}")
                 while self._waiting:
                     _resolve(self._waiting.popleft(), unsent)
@@ -122,7 +126,8 @@ class NewsPublisher:
     async def _publish_batch(self, peer: OperatorPeer, batch: list[_Waiting]) -> None:
         """Add waiting requests to `batch`, publish its items and answer the requests."""
         partition = select_news_partition(peer.venue.symbol_partitions)
-        # The partition's own state, because its partitioner cannot deliver to a participant that it does not know yet.
+        # Use the partition's reference data, not the plan log, which can be ahead. The user partitioner cannot deliver
+        # to a participant that it does not know yet.
         fold = self._writer.folds[partition]
         if not (await fold.update(peer)).rules.has_news:
             _resolve(batch[0], ApiError("conflict", f"news: {Rules.has_news.requirement}"))
@@ -160,7 +165,7 @@ class NewsPublisher:
             _resolve(request, item_id)
 
     async def _read_keys(self, peer: OperatorPeer, partition: str) -> None:
-        """Read the new records of the claimed stream. All of them are durable, so a later epoch has them too."""
+        """Read the keys in the stream's new records. The claim has made them durable, so no crash can lose them."""
         end = peer.end(partition, news.STREAM)
         first = max(self._end, end - REMEMBERED_NEWS)
         async with limit_time(TIMEOUT_S, lambda: self._end):
@@ -173,7 +178,10 @@ class NewsPublisher:
 
 
 async def _deliver(peer: OperatorPeer, partition: str, state: VenueState, records: list[NewsPublished]) -> None:
-    """Publish items, and wait for the last copy that the partitioner writes of each. Raises CommandError."""
+    """Publish news items, and wait until the user partitioner has written the last copy of each.
+
+    Raises CommandError.
+    """
     streams: dict[str, set[str]] = defaultdict(set)
     for record in records:
         if record.participants is None:

@@ -45,19 +45,26 @@ from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.history.venue_log import name_venue
 
 TIMEOUT_S = 10.0
-"""How long a step of an operator command may make no progress. It waits for a reconnection or an election within it."""
+"""The timeout for a step of an operator command that makes no progress.
+
+Within this time, the step also waits for a reconnection or a leader election.
+"""
 _POLL_S = 0.01
 _STATUS_POLL_S = 0.02
 _FIRST_POLL_S = 0.001
-"""A wait starts with this interval and doubles it, because a local sequencer usually answers within one sync."""
+"""The first interval between polls, which then doubles. It is short: a local sequencer usually needs only one fsync."""
 _PATIENCE_S = 0.5
 """How long a command waits for a stream that is in use before it tries a spare one."""
 _BATCH_RECORDS = 64
-"""Records that are published at a time, so that orders pass in between."""
+"""The number of records that are published at a time, so that orders can pass between the batches."""
 
 
 def _is_response(record: trade_tape.TapePayload) -> bool:
-    """Return False for a kill switch's cancel, and for accepting a parked order that the command then cancels."""
+    """Return whether a tape record that a command has caused is the matcher's response to that command.
+
+    Two kinds of record can come before the response: the cancels of a kill switch, and the acceptance of a parked order
+    that the command then cancels.
+    """
     if isinstance(record, trade_tape.OrderAccepted):
         return False
     return not (isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH)
@@ -76,20 +83,20 @@ Authorize = Callable[[], object]
 
 
 class Authority:
-    """The permission for one command. Without `authorize`, it is that of the venue itself."""
+    """The permission to run one command. Without `authorize`, the venue itself is acting, and nothing is checked."""
 
     def __init__(self, authorize: Authorize | None = None) -> None:
         self._authorize = authorize
 
     def exercise(self) -> None:
-        """Raise ApiError if the permission has ended, unless an earlier call has let the command begin."""
+        """Raise ApiError if the author has lost the permission. Once a call has passed, later calls check nothing."""
         if self._authorize is not None:
             self._authorize()
             self._authorize = None
 
 
 class Confirmation:
-    """Subscribes before records are published, to collect their positions and the matcher's response."""
+    """Collects the positions of a command's records, and the matcher's response. Subscribe it before publishing."""
 
     def __init__(
         self, writer: Publication, count: int, await_matcher: bool, is_response: _ResponseTest = _is_response
@@ -98,9 +105,12 @@ class Confirmation:
         self.positions: list[Position] = []
         """Partition positions of the durable records, in order."""
         self.response: trade_tape.TapePayload | None = None
-        """The first tape record caused by the first published record, apart from those that precede a response."""
+        """The matcher's response: the first tape record that the command has caused and that passes `is_response`."""
         self.earlier_runs = 0
-        """The runs of the tape that have come before the response. It grows while the matcher works off a backlog."""
+        """The number of tape runs that have arrived before the response.
+
+        It grows while the matcher works off a backlog, and so serves as a sign of progress for the timeout.
+        """
         self._partition = writer.partition
         self._stream = writer.name
         self._next = writer.next
@@ -180,11 +190,11 @@ class OperatorPeer:
     """Stream clients connected as the operator. Call `open` on a stream before publishing to it."""
 
     statuses: StatusClient
-    """Set by `operator_peer`. An emergency command does not wait for this connection."""
+    """The client for the statuses of processes. Only `operator_peer` sets it, which emergency commands do not use."""
 
     def __init__(self, venue: Venue, data_dir: Path, authority: Authority | None = None) -> None:
         self.authority = authority or Authority()
-        """Replace it before the peer publishes another command."""
+        """The permission for the current command. Replace it before the peer publishes another command."""
         self.venue = venue
         self.data_dir = data_dir
         self.config = peer_config(venue, data_dir, OPERATOR)
@@ -200,7 +210,7 @@ class OperatorPeer:
             client.start()
 
     async def wait_connected(self) -> None:
-        """Wait for those connections. Raises TimeoutError."""
+        """Wait for the connections that `start` has begun. Raises TimeoutError."""
         for client in self._started:
             await _wait_connected(client)
 
@@ -254,9 +264,10 @@ class OperatorPeer:
         return opened.name
 
     async def claim(self, partition: str, stream: str, is_patient: bool = False) -> None:
-        """Own a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long.
+        """Claim a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long.
 
-        An owner that misses one probe is fenced at once. With `is_patient`, it has `owner_grace_ms` to answer.
+        By default, the current owner is fenced as soon as it fails to answer one liveness probe. With `is_patient`, it
+        has `owner_grace_ms` to answer.
         """
         token = NEXT_TOKEN
         try:
@@ -266,7 +277,8 @@ class OperatorPeer:
                         claim = partial(self._clients[partition].claim, partition, stream, token, is_wanted=True)
                         self._writers[partition, stream] = await retry_until_connected(claim)
                     except ClaimRejectedError as error:
-                        # An owner that has not been heard from need not be waited for, because it is fenced.
+                        # RETURNING means that the owner has not answered. Preempt it with a higher fencing token. That
+                        # is safe even if it is alive, because its further writes are rejected.
                         is_silent = error.reject_reason is ClaimRejectReason.RETURNING and not is_patient
                         token = time.time_ns() // MILLISECOND_NS if is_silent else NEXT_TOKEN
                         await asyncio.sleep(_POLL_S)
@@ -321,9 +333,9 @@ class OperatorPeer:
         return payloads
 
     async def read_times(self, partition: str, stream: str, positions: Collection[int]) -> dict[int, LogTimeNs]:
-        """Return the sequencing times of records, by their stream positions. Raises as `read` does.
+        """Return the sequencing times of the records at these stream positions. Raises as `read` does.
 
-        Only a subscription has the times, so this reads the stream from its start.
+        A plain read returns only payloads. This therefore subscribes, and reads the stream from its start.
         """
         times: dict[int, LogTimeNs] = {}
 
@@ -370,10 +382,11 @@ class OperatorPeer:
     ) -> Confirmation:
         """Publish records and wait until they are durable.
 
-        With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
-        timeout; its message states how far the records got, so that the operator does not publish them twice unless
-        they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent,
-        and ApiError if the command has lost its authority by then.
+        With `await_matcher`, also wait for the matcher's response to the first record.
+
+        Before anything is sent, this raises UnreachableError if the sequencer stops responding, and ApiError if the
+        command has lost its authority. After that, it raises CheckFailedError on a timeout. The message says how far
+        the records got and, unless they are `repeatable`, warns the operator against publishing them twice.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
         confirmation = Confirmation(writer, len(payloads), await_matcher, is_response)
@@ -382,8 +395,8 @@ class OperatorPeer:
         streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
         client.subscribe(partition, confirmation, DURABLE, None, streams)
         async with self._limit_time(partition):
-            # After a reconnection, opening the stream again shows whether another command has written to it. If records
-            # were staged before that, those of the other command would be mistaken for them.
+            # After a reconnection, wait until the stream is open again, which shows whether another command has written
+            # to it. If our records were staged earlier, the other command's records would be mistaken for ours.
             await _wait_until(lambda: confirmation.reading and (writer.is_open or writer.lost), client)
         self.authority.exercise()
         try:
@@ -443,7 +456,7 @@ async def operator_peer(
 
 
 async def repeat_until_timeout(extra_s: float = 0) -> AsyncIterator[None]:
-    """Yield once for each poll of a status, until TIMEOUT_S and `extra_s` have passed."""
+    """Yield once for each attempt of a polling loop, with a backoff, until TIMEOUT_S plus `extra_s` have passed."""
     deadline = time.monotonic() + TIMEOUT_S + extra_s
     interval_s = _FIRST_POLL_S
     while time.monotonic() < deadline:
@@ -459,7 +472,10 @@ async def _wait_connected(client: StreamClient) -> None:
 async def _wait_until(
     reached: Callable[[], bool], client: StreamClient, progress: Callable[[], object] = lambda: None
 ) -> None:
-    """Wait until `reached` returns True. Raise the client's failure, or TimeoutError once `progress` stands still."""
+    """Wait until `reached` returns True.
+
+    Raises the client's error if it fails, and TimeoutError if the value of `progress` stays the same for TIMEOUT_S.
+    """
     interval_s = _FIRST_POLL_S
     async with limit_time(TIMEOUT_S, progress):
         while not reached():

@@ -61,13 +61,16 @@ ADMIN_ROUTES = (
 
 _ROUTES = {(route.method, route.path): route for route in ADMIN_ROUTES}
 _PATIENCE_S = 0.5
-"""How long a plan is left to its own writer."""
+"""How long the service gives a plan's own writer to publish the plan, before it steps in."""
 _RULES_INTERVAL_S = 1.0
 _REQUESTS_INTERVAL_S = 0.5
 
 _RESULTS_INTERVAL_S = 0.25
 _OUTAGE_NS = 10 * SECOND_NS
-"""A larger step of venue time means that the venue or this monitor has stood still, or that the clock has jumped."""
+"""The step of venue time, between two checks, above which a monitor assumes an outage.
+
+Such a step means that the venue or this monitor has stood still, or that the clock has jumped.
+"""
 _RESULT_EVENTS = {
     InstrumentDelisted: "announced result paid",
     PaymentHeld: "payment held",
@@ -76,10 +79,10 @@ _RESULT_EVENTS = {
 
 
 class OperatorService:
-    """Serves one process's requests. Any number of processes may have one.
+    """Runs the operator requests that one process receives. Any number of processes may each have such a service.
 
-    A process that carries orders must give `config_path`, its own config, so that child processes read the log for it.
-    `list_checks` returns the health checks of a monitor.
+    A process that carries orders must pass `config_path`, the path of its own process config. Queries of the log then
+    run in child processes. `list_checks` returns the health checks of a monitor.
     """
 
     def __init__(
@@ -89,7 +92,8 @@ class OperatorService:
         list_checks: Callable[[], Sequence[Check]] = tuple,
     ) -> None:
         self.data_dir = deployment.data_dir
-        # A command may hold a lock while it reads the log, so it must not wait for the slots of lists.
+        # GET requests and commands have separate pools of query processes. A command may hold a lock during its query,
+        # so it must not queue behind slow lists.
         self._lists, self._checks = create_queries(deployment, config_path), create_queries(deployment, config_path)
         self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
         self._context = Context(
@@ -109,7 +113,7 @@ class OperatorService:
         self._journal = RequestJournal()
 
     async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
-        """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
+        """Run a request of `who`, and return its JSON response. Raises ApiError. For `authorize`, see `Context`."""
         route = _ROUTES[call.method, call.path]
         queries = replace(self._lists if call.method == "GET" else self._checks, holder=who, since=time.monotonic())
         context = replace(
@@ -125,7 +129,7 @@ class OperatorService:
         body = call.body or (b"" if route.body is None else b"{}")
 
         async def run() -> bytes:
-            authorize()  # it may have waited for its key to be stored
+            authorize()  # check again: the token may have been revoked while the key was stored
             with _convert_errors(call):
                 response = await route.call(context, call.parameters.items(), body)
             assert isinstance(response, bytes)
@@ -134,13 +138,13 @@ class OperatorService:
         if call.method == "GET" or not call.idempotency_key:
             return await run()
         check_key(call.idempotency_key)
-        if route.handler is publish_news:  # its own record has the key
+        if route.handler is publish_news:  # a news record stores its idempotency key itself
             return await run()
         with _convert_errors(call):
             return await self._journal.run_once(context, call, run, route.handler in URGENT_HANDLERS)
 
     async def admit(self, applicants: Sequence[Applicant]) -> list[str | ApiError]:
-        """See `admit` in entities/joining.py. All joins share one author's turns among the changes of entities."""
+        """See `admit` in entities/joining.py. In the fair queue for changes, all joins count as one author."""
         return await admit(replace(self._context, who=JOINING), applicants)
 
     async def add_known_token(self, who: str, token: Token, secret: str, why: str) -> None:
@@ -152,7 +156,10 @@ class OperatorService:
         return await leave_safe_mode(replace(self._context, who=who), why, confirm)
 
     async def record_requested_safe_mode(self, monitor: Monitor) -> None:
-        """Enter safe mode after a loss that no start has followed, as when only the sequencer was restarted."""
+        """Enter safe mode whenever the data directory has a request for it. Never returns.
+
+        A start of the venue normally does this. But after a data loss, only the sequencer may have been restarted.
+        """
         while True:
             await asyncio.sleep(_RULES_INTERVAL_S)
             if monitor.entities.safe_mode is None and has_request(self.data_dir):
@@ -175,7 +182,10 @@ class OperatorService:
 
     @asynccontextmanager
     async def _share_reader(self, partition: str) -> AsyncIterator[OperatorPeer]:
-        """Yield a connection to one partition. Consoles poll the lists, so a service that stays up keeps it open."""
+        """Yield a connection to one partition.
+
+        A long-running service keeps the connection open, because consoles poll the lists.
+        """
         if not self._keeps_reader:
             async with self._context.connect(partition) as peer:
                 yield peer
@@ -201,7 +211,10 @@ class OperatorService:
             await reader.close()
 
     async def complete_plans(self, committed: asyncio.Event) -> None:
-        """Publish any plan that a partition lacks, until cancelled. Set `committed` whenever the log has a new plan."""
+        """Publish any committed plan that a partition lacks, until cancelled.
+
+        The caller must set `committed` whenever the plan log has a new plan.
+        """
         logged = ""
         while await committed.wait():
             await asyncio.sleep(_PATIENCE_S)
@@ -229,10 +242,15 @@ class OperatorService:
             if not (now := monitor.venue_time):
                 continue
             is_held = monitor.are_payments_held()
-            held_until = math.inf if is_held else min(held_until, now)  # it may end while this waits for the plan log
+            # The time at which the latest hold was seen to end. It is infinite during a hold, because the hold may end
+            # while `handle_due_results` waits for the plan log.
+            held_until = math.inf if is_held else min(held_until, now)
             if not monitor.is_plan_log_alive():
-                continue  # no result can be withdrawn, so this is an outage even if other partitions work
-            if abs(now - seen) > _OUTAGE_NS:  # also at this monitor's start, because it cannot know what came before
+                # Without the plan log, no result can be withdrawn. So this counts as an outage, even if other
+                # partitions work.
+                continue
+            # The monitor's own start counts as the end of an outage too, because it cannot know what came before.
+            if abs(now - seen) > _OUTAGE_NS:
                 up_since = now
             seen = now
             if not monitor.entities.announced:

@@ -1,4 +1,8 @@
-"""What a start publishes: the config's entities the first time, and later only limits and new credentials."""
+"""Publishes reference data when a venue starts.
+
+The first start publishes all the config's entities. Later starts change little more than limits and credentials, and
+only warn of the config's other differences from the venue.
+"""
 
 import time
 from collections.abc import Mapping
@@ -52,12 +56,13 @@ def select_decoder_limits(venue: Venue) -> dict[str, int]:
 async def publish_reference_data(
     venue: Venue, data_dir: Path, warns: bool = True, safe_mode: Attribution | None = None
 ) -> bool:
-    """Commit what a start may change, complete any interrupted plan, and if `warns` log the config's other differences.
+    """Commit what a start may change, and complete any interrupted plan. Return whether the venue is new.
 
-    First enter safe mode, if `safe_mode` is given or the data directory has a request for it.
+    A venue is new if its log had no plan. Safe mode is entered first, if `safe_mode` is given or the data directory has
+    a request for it. With `warns`, the remaining differences between the config and the venue are logged.
 
-    Return whether the venue is new: its log had no plan. Raises ConfigError if the deployment does not fit the venue's
-    entities, UsageError if a process is too old, and UnreachableError if the sequencer does not respond.
+    Raises ConfigError if the deployment does not fit the venue's entities, UsageError if a process is too old, and
+    UnreachableError if the sequencer does not respond.
     """
     writer = VenueWriter(venue, data_dir)
     async with operator_peer(venue, data_dir) as peer:
@@ -80,7 +85,8 @@ async def publish_reference_data(
         await writer.commit(peer, plan.records)
         check_stored_credentials(venue, writer.log.state)
         published = await writer.reconcile(peer)
-        # The restore of a cluster records safe mode in the plan log only, and leaves the rest to the first start.
+        # The restore of a cluster records safe mode only in the plan log. If this start has just published that record
+        # to the partitions, the members have not been told yet.
         if earlier_safe_mode is not None and any(earlier_safe_mode in each for each in published.records.values()):
             await tell_members(peer, writer, earlier_safe_mode)
     log.info("reference data published", records=sum(map(len, published.records.values())))
@@ -115,9 +121,9 @@ def _explain_invalid_keys(venue: Venue, error: InvalidKeysError) -> ConfigError:
 
 
 def _check_all_are_checked(venue: Venue, state: VenueState) -> None:
-    """Raise ConfigError if the venue requires a check that a participant lacks.
+    """Raise ConfigError if the config has `require_credit_check`, but a participant has no credit check.
 
-    A start does not turn the check on, because that can cancel orders.
+    A start does not turn the credit check on by itself, because that can cancel orders.
     """
     unchecked = [name for name, record in state.participants.items() if not record.participant.credit_check]
     if venue.require_credit_check and unchecked:
@@ -145,18 +151,25 @@ def _complete_tokens(venue: Venue, state: VenueState) -> dict[str, Token]:
 
 
 def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
-    """Return what a start may change. A later one keeps the venue's calendar, whose offsets may need renewing."""
+    """Return the changes that a start may make.
+
+    A later start ignores the config's calendar. It passes the venue's own calendar to the planner instead, which renews
+    the time zone offsets if necessary.
+    """
     held = Entities(calendar=state.calendar.calendar)
-    if venue.has_ledger and not state.assets:  # a new ledger would otherwise infer its scales, which are permanent
+    # A ledger has just been added. Define its assets, or it would infer their scales, which can never change.
+    if venue.has_ledger and not state.assets:
         held = replace(held, assets=venue.assets, instruments=Entities.of(state).instruments)
-    # A token follows the credentials file until a command changes it, so that deleting it there withdraws it.
+    # The credentials file controls a token until a command changes that token. Until then, deleting the token from the
+    # file revokes it.
     from_file = {name for name, record in state.tokens.items() if Author.decode(record.who).origin is Origin.CONFIG}
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
     stated = _complete_tokens(venue, state).values()
     tokens = tuple(it for it in stated if it.name in from_file or it.name not in state.tokens)
     participants = {None, *state.participants, *(it.name for it in venue.participants if is_new)}
-    tokens = tuple(it for it in tokens if it.participant in participants)  # like a password, it may await its owner
-    # Member tokens need sessions for the monitors that this start adds.
+    # Skip a token whose participant does not exist yet. As with passwords, the file may list it in advance.
+    tokens = tuple(it for it in tokens if it.participant in participants)
+    # Plan the other member tokens again too, because each needs a session for any monitor that this start adds.
     tokens += tuple(it.token for name, it in state.tokens.items() if it.token.participant and name not in from_file)
     return Wanted(
         replace(venue.entities if is_new else held, tokens=tokens),
@@ -164,7 +177,8 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
         {name: sha256 for name, sha256 in token_hashes.items() if name in from_file or name not in state.tokens},
         select_decoder_limits(venue),
         revoked_tokens=tuple(name for name in state.tokens if name in from_file and name not in token_hashes),
-        rules=LATEST_RULES if is_new else state.rules,  # an existing venue adopts them once every process can
+        # An existing venue adopts the latest rules later, once every process runs the new release.
+        rules=LATEST_RULES if is_new else state.rules,
     )
 
 
@@ -187,10 +201,13 @@ def list_differences(venue: Venue, state: VenueState) -> list[str]:
 
 
 def _list_dropped(venue: Venue, state: VenueState) -> list[str]:
-    """Return the keys of what the file lacks although it is expected to have it.
+    """Return the keys of the venue's entities that the config file should have, but lacks.
 
-    That is what a start has taken from the file, the defaults, and every FIX session, whose password still works.
-    Instruments, participants and accounts that commands have added or changed need not be in the file.
+    The file should have:
+
+    - The entities that a start has taken from it, unless a command has changed them since.
+    - The instrument defaults.
+    - Every FIX session, because a session that is missing from the file can still log on.
     """
     tables: dict[str, Mapping[str, RefdataRecord]] = {
         "instrument": state.instruments,

@@ -1,4 +1,4 @@
-"""Keeps what a stream's records amount to from one command to the next, so that each reads only the new records."""
+"""Caches a state that is computed from a stream's records, so that each command reads only the new records."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -8,13 +8,13 @@ from exchange.records.positions import Epoch
 from ordinal.admin.operator_peer import OperatorPeer
 
 _SLICE_RECORDS = 1_000
-"""The most records that are applied before other tasks run, because the process may carry orders (decision 176)."""
+"""The most records to apply before yielding to the event loop, which may carry orders (decision 176)."""
 
 _State = TypeVar("_State")
 
 
 class StreamSummary(Generic[_State]):
-    """The `state` after the first `end` records of a stream. `create` returns that of an empty stream."""
+    """The `state` that results from the first `end` records of a stream. `create` returns the initial state."""
 
     _slice_records: int | None = _SLICE_RECORDS
 
@@ -34,7 +34,7 @@ class StreamSummary(Generic[_State]):
             if epoch != self._epoch and self.end:  # the previous epoch may have lost records that were not durable
                 self._reset()
             self._epoch, state = epoch, self.state
-            # Another task may have applied some of these records meanwhile, or started again for another epoch.
+            # During an await, another task may have applied some of these records, or reset the state for a new epoch.
             while self.state is state and first <= self.end:
                 start = self.end - first
                 for payload in payloads[start : start + (self._slice_records or len(payloads))]:

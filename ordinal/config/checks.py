@@ -175,10 +175,10 @@ def check_durability(venue: Venue, errors: ConfigErrors) -> None:
         message = f"{venue.settle_level} is not allowed; allowed: 1 to the number of committers, {committers}"
         errors.add("durability.settle_level", message)
     if venue.history != "keep" and len(sequencers) > 1:
-        # Retention depends on the checkpoints in the command partition, which only one sequencer has.
+        # Retention needs the checkpoints in the command partition, and only one of the sequencers hosts that partition.
         errors.add("durability.history", f'"{venue.history}" is not allowed with several sequencers; allowed: "keep"')
     if venue.history == "remove" and extra:
-        # A committer that loses its disk is rebuilt from the start of the log.
+        # A committer that loses its disk is rebuilt from the start of the log, so no segment may be removed.
         errors.add("durability.history", '"remove" is not allowed with extra committers; allowed: "keep" or "archive"')
     taken: dict[str | None, str] = {}
     for process in extra:

@@ -21,7 +21,7 @@ _LOCAL_KEYS = {
     "partition.*.home": "the NATS servers store every partition",
     "process.*.sequencer_transport": "processes connect to the NATS servers",
 }
-"""The keys that only the local engine reads, and what replaces them."""
+"""The keys that only the local engine reads, each with the reason why JetStream does not need it."""
 
 
 def check_engine_keys(text: Mapping[str, Any], errors: ConfigErrors) -> None:

@@ -1,6 +1,6 @@
-"""Keeps the published credentials of the example configs away from ports that other machines can reach.
+"""Refuses the published credentials of the example configs on any port that other machines can reach.
 
-They are no secret, so a file that has no others may be readable by all users.
+These credentials are no secret. So there is no warning if a file that has only them is readable by all users.
 """
 
 import sys
@@ -28,9 +28,9 @@ _PUBLISHED_SALTS = frozenset(
         "dgEy0JnCgq1uj1pvapjUNA", "U4wE9dljrZ936FQ/uOAK2g",
     )
 )  # fmt: skip
-"""The salts of the password hashes in `config/`."""
+"""The salts of the password hashes in `config/`. They identify a published hash without a slow verification."""
 _VERIFIED_HASHES = 32
-"""The number of other hashes that are tested against the published password. Each test is as slow as a Logon."""
+"""The most hashes with other salts that are tested against the published password. Each test is as slow as a Logon."""
 _NAMED_KEYS = 5
 _CLOCK_RISK = "one wrong reading of a clock would expire orders and close contracts"
 _MEMBER_HASHES = frozenset(map(hash_token, DEMO_MEMBERS))
@@ -39,7 +39,8 @@ _MEMBER_HASHES = frozenset(map(hash_token, DEMO_MEMBERS))
 def check_demo_credentials(venue: Venue) -> None:
     """Raise ConfigError if the venue has a published password, token or secret, and uses an address beyond loopback.
 
-    A real cluster starts as a copy of the example, so it must also give up `accept_clock`.
+    A cluster on such an address must not have `accept_clock` either. The example sets that key, and a real cluster's
+    config begins as a copy of the example.
     """
     exposed = _find_exposed_host(venue)
     passwords = [f"passwords.{name}" for name in _find_demo_passwords(venue.password_hashes if exposed else {})]
@@ -64,14 +65,18 @@ def check_demo_credentials(venue: Venue) -> None:
 
 
 def warn_of_accepted_clock(venue: Venue) -> None:
-    """Warn on stderr if a venue serves other machines with its own credentials, but treats its clock as a demo does."""
+    """Warn on stderr if a venue sets `accept_clock`, although it serves other machines and is not a demo."""
     if venue.accept_clock and venue.refuses_demo_credentials and _find_http_host(venue):
         remedy = "set it to false, unless the venue has only play money"
         print(f"warning: {venue.file}: venue.accept_clock: {_CLOCK_RISK}; {remedy}", file=sys.stderr)
 
 
 def check_stored_credentials(venue: Venue, state: VenueState) -> None:
-    """Raise ConfigError if a venue that refuses the published credentials has one in its log, but not in its file."""
+    """Raise ConfigError if the log has a published password or token that the venue must refuse.
+
+    `check_demo_credentials` covers only the credentials file. The log can still have credentials that the file has
+    lost.
+    """
     host, token_hashes = _find_exposed_tokens(venue)
     if not venue.refuses_demo_credentials or host is None:
         return
@@ -86,7 +91,7 @@ def check_stored_credentials(venue: Venue, state: VenueState) -> None:
 
 
 def warn_of_readable_secrets(venue: Venue) -> None:
-    """Warn on stderr about each file of the venue that has an unpublished secret and that every user can read."""
+    """Warn on stderr about each of the venue's files that holds a real secret and is world-readable."""
     if venue.credentials_file is not None and (
         any(_PUBLISHED_SALTS.isdisjoint(text.split("$")) for text in venue.password_hashes.values())
         or set(venue.tokens) - _MEMBER_HASHES - {hash_token(DEMO)}
@@ -118,7 +123,7 @@ def _find_exposed_host(venue: Venue) -> str | None:
 
 
 def _find_exposed_tokens(venue: Venue) -> tuple[str | None, frozenset[str]]:
-    """Return a name beyond loopback, if any, and the hashes of the published tokens that would work there."""
+    """Return a non-loopback HTTP host, if any, and the hashes of the published tokens that would work there."""
     host = _find_http_host(venue)
     if host is None and venue.public_host and not is_loopback(venue.public_host):
         return f"{venue.public_host} (venue.public_host)", _MEMBER_HASHES
@@ -126,7 +131,10 @@ def _find_exposed_tokens(venue: Venue) -> tuple[str | None, frozenset[str]]:
 
 
 def _find_http_host(venue: Venue) -> str | None:
-    """Return a name beyond loopback of the HTTP ports. A reverse proxy can publish a port that listens on loopback."""
+    """Return a non-loopback host under which the HTTP ports can be reached, if any.
+
+    The names in `http_hosts` and `public_url` count too, because a reverse proxy can expose a loopback port.
+    """
     keys = dict.fromkeys(venue.http_hosts, "http_hosts") | {venue.public_name: "public_url"}
     proxied = (f"{host} (venue.{key})" for host, key in keys.items() if host and not is_loopback(host))
     return _find_exposed_host(venue) or next(proxied, None)

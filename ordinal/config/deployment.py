@@ -1,6 +1,7 @@
-"""The deployment of a running venue, which a start stores in the run directory (decision 122).
+"""The deployment of a running venue: its config without the entities (decision 122).
 
-With it, a command reaches the venue whatever has happened to the config and the credentials file since.
+Each start stores it in the run directory. A command can then reach the venue even if the config or the credentials file
+has since been edited or broken.
 """
 
 import os
@@ -22,8 +23,8 @@ from ordinal.http.tokens import hash_token
 class Deployment:
     """A venue's processes and nodes, and the data directory through which commands reach it.
 
-    `venue` has no entities, and no credentials except the operator's and the observer's own. Its `tokens` are
-    keyed by a hash of each hash, which only serves to notice an edit of the credentials file.
+    `venue` has no entities. Its only credentials are the NATS passwords of the operator and the observer. The keys of
+    its `tokens` are the token hashes, hashed a second time. They serve only to detect an edit of the credentials file.
     """
 
     venue: Venue
@@ -31,7 +32,7 @@ class Deployment:
 
     @property
     def observer(self) -> ProcessConfig:
-        """The config with which a command reads. Errors show `data_dir` as it was given."""
+        """The process config with which a command reads the log. `data_dir` is kept as it was given, for errors."""
         return replace(peer_config(self.venue, self.data_dir, OBSERVER), data_dir=str(self.data_dir))
 
 
@@ -44,12 +45,12 @@ def admin_socket(data_dir: Path, monitor: str) -> Path:
 
 
 def sign_in_path(data_dir: Path, code_hash: str) -> Path:
-    """Return the empty file that exists as long as the sign-in code with this hash is valid."""
+    """Return the path of a sign-in code's marker file. The code with this hash is valid while that file exists."""
     return run_dir(data_dir) / f"{code_hash}.sign-in"
 
 
 def deployment_path(data_dir: Path) -> Path:
-    """Return the file of a data directory's deployment. Its name cannot be that of a process's config."""
+    """Return the path of the stored deployment. It has no `.json` suffix, so it cannot clash with a process config."""
     return run_dir(data_dir) / "deployment"
 
 
@@ -64,7 +65,10 @@ def resolve_deployment(venue: Venue, data_dir: Path) -> Deployment:
 
 
 def encode_deployment(deployment: Deployment) -> str:
-    """Return the text of a deployment's file. It omits `data_dir`, so that a copy never leads to the original."""
+    """Return the text of a deployment's file.
+
+    It omits `data_dir`, so that a command run on a copy of the data directory is not directed to the original.
+    """
     return msgspec.json.encode(deployment.venue, enc_hook=os.fspath).decode()
 
 

@@ -1,7 +1,8 @@
-"""Checks entities against each other, against those that the venue has, and against its deployment.
+"""Checks entities against each other, against the venue's existing entities, and against its deployment.
 
-The planner applies these checks to every change, and the loader to a config file, which may be partial. Their cost
-depends on the entities given. The rules within one entity are in exchange.records.trading.entities.
+The planner applies these checks to every change. The loader applies them to a config file, which may have only some of
+the entities. Their cost depends on the number of entities given. The rules within one entity are in
+exchange.records.trading.entities.
 """
 
 from collections import ChainMap, Counter
@@ -75,7 +76,7 @@ class Entities:
 
 @dataclass(frozen=True, slots=True)
 class VenueFacts:
-    """What a deployment offers to its entities."""
+    """The properties of a deployment that entities are checked against, such as its partitions and ports."""
 
     comp_id: str
     symbol_partitions: tuple[str, ...]
@@ -92,13 +93,13 @@ class VenueFacts:
     """The processes that serve the member API."""
     requires_credit_check: bool = False
     self_trade_prevention: str | None = None
-    """The mode of the participants that state none."""
+    """The self-trade prevention mode for participants that set none of their own."""
     booked_scales: Mapping[str, int] = field(default_factory=dict)
-    """The scales of the assets that the ledger has, which include those that its submitters have defined."""
+    """The scale of each asset in the ledger, including the assets that were defined through the ledger API."""
 
 
 def check_entities(state: VenueState, given: Entities, facts: VenueFacts, is_partial: bool = False) -> list[Problem]:
-    """Return what would be wrong with the venue if the given entities were added to it, or replaced their namesakes.
+    """Return the problems that the venue would have with the `given` entities. They replace any of the same name.
 
     With `is_partial`, they may refer to entities that are neither given nor in `state`.
     """
@@ -141,7 +142,7 @@ def check_one_of(key: str, value: str, allowed: Collection[str]) -> Iterator[Pro
 
 
 def list_names(names: Collection[str]) -> str:
-    """Return the first of the allowed names, for an error message."""
+    """Return the names as text for an error message. A long list is cut short."""
     more = ", ..." if len(names) > _LISTED_NAMES else ""
     return ", ".join(islice(names, _LISTED_NAMES)) + more or "none is defined"
 
@@ -160,9 +161,8 @@ def _check_instruments(state: VenueState, given: Entities, facts: VenueFacts) ->
         yield from check_one_of(f"{key}.partition", instrument.partition, facts.symbol_partitions)
         for kind, value in instrument.identifiers.items():
             holder = state.identifiers.get((kind, value))
-            if (
-                holder not in state.instruments or holder in symbols
-            ):  # the given instruments keep only the identifiers given
+            # An identifier is free again if its holder is delisted, or is being replaced by a given instrument.
+            if holder not in state.instruments or holder in symbols:
                 holder = taken.setdefault((kind, value), instrument.symbol)
             if holder != instrument.symbol:
                 message = f"{format_value(value)} already identifies {holder}; must be unique"
@@ -177,7 +177,7 @@ def _check_calendar(calendar: Calendar) -> Iterator[Problem]:
             allowed = f'a time after schedule.close ("{calendar.schedule.close}")'
             yield Problem("venue.day_end", f"{problem}; allowed: {allowed}")
     try:
-        if calendar.time_zone != "UTC":  # which needs no time zone database
+        if calendar.time_zone != "UTC":  # UTC needs no time zone database
             load_zone(calendar.time_zone)
     except ValueError as error:
         yield not_allowed("venue.time_zone", calendar.time_zone, reason_of(error))
@@ -191,7 +191,7 @@ def _check_calendar(calendar: Calendar) -> Iterator[Problem]:
 def add_participant_defaults(
     participant: Mapping[str, object], requires_credit_check: bool, self_trade_prevention: object
 ) -> dict[str, object]:
-    """Return a participant's table as a venue with these settings reads it."""
+    """Return a participant's table with the venue's defaults for `credit_check` and `self_trade_prevention`."""
     table = {"credit_check": True, **participant} if requires_credit_check else dict(participant)
     if self_trade_prevention is not None and table.get("self_trade_prevention") is None:
         table["self_trade_prevention"] = self_trade_prevention
@@ -217,7 +217,11 @@ def _check_participants(given: Entities, facts: VenueFacts) -> Iterator[Problem]
 
 
 def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
-    """Check that every rebate is covered by the taker's fee, except a named maker's subsidy."""
+    """Check that the other side's fee covers each rebate, so that trades do not cost the venue money.
+
+    The exception is a rebate in a participant's own `maker_fees`. That is a deliberate subsidy, and may exceed the
+    reduced taker rate of another participant.
+    """
     for each in given.instruments:
         yield from _check_rates(f"instrument[{each.symbol}].maker_fee", each.maker_fee, each.taker_fee, _NAME_MAKERS)
     if (defaults := given.instrument_defaults) is not None:
@@ -234,7 +238,10 @@ def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
 def _check_participant_rates(
     state: VenueState, participants: Iterable[Participant], instruments: Collection[Instrument]
 ) -> Iterator[Problem]:
-    """Yield the first problem of each participant. Every start checks all of them, so equal rates are checked once."""
+    """Yield the first problem with each participant's fee rates.
+
+    Every start checks all participants. To keep that fast, a set of rates that has passed is not checked again.
+    """
     accepted: set[bytes] = set()
     for participant in participants:
         old = state.participants.get(participant.name)
@@ -268,7 +275,10 @@ def _check_own_rates(
 
 
 def _has_rates(state: VenueState, participant: Participant, instrument: Instrument) -> bool:
-    """Return whether the venue has these maker and taker rates already. A venue of 1.0 that has must still start."""
+    """Return whether the participant's maker rates and the instrument's taker rate are unchanged.
+
+    Release 1.0 accepted combinations of these that are refused here. A venue that has one must still be able to start.
+    """
     old, listing = state.participants.get(participant.name), state.instruments.get(instrument.symbol)
     if old is None or listing is None:
         return False
@@ -313,7 +323,7 @@ def _check_deployment(session: Session, facts: VenueFacts) -> Iterator[Problem]:
         yield Problem("comp_id", "a name with @ is reserved for the session of a member token, which has no settings")
     if session.comp_id == facts.comp_id:
         yield Problem("comp_id", "same as the venue's CompID; choose a different one")
-    if session.purpose not in (*facts.purposes, "order_entry"):  # every market must have that port
+    if session.purpose not in (*facts.purposes, "order_entry"):  # `check_roles` reports a missing order-entry port
         yield Problem("purpose", f"no gateway has {session.purpose}_port; add one to the config")
     if session.committed is None:
         return
@@ -373,7 +383,7 @@ class References:
 
 
 def _check_size(record: SessionSet, facts: VenueFacts) -> Iterator[Problem]:
-    """Check that a session fits in one record, and its positions in all the streams that it reads in another."""
+    """Check that a session's settings fit in one record, and that its read positions fit in one journal record."""
     key, allowed = f"session[{record.session.comp_id}]", facts.record_bytes * 3 // 4
     owners = Scope.of(record).owners()
     streams = [user_stream(partition, name) for partition in facts.symbol_partitions for name in owners]
@@ -446,7 +456,7 @@ def _check_assets(state: VenueState, given: Entities, facts: VenueFacts) -> Iter
 def _check_collateral(
     key: str, contract: Instrument, max_price: str, scale: int, facts: VenueFacts
 ) -> Iterator[Problem]:
-    """Check that the ledger can lock a contract's collateral. Rounding it would take a member beyond its line."""
+    """Check that the ledger can lock a contract's collateral exactly. Rounding could exceed a member's credit line."""
     (price, price_decimals), (lot, lot_decimals) = parse_decimal(max_price), parse_decimal(contract.lot)
     if price * lot * 10**scale % 10 ** (price_decimals + lot_decimals):
         allowed = f"a lot whose value at max_price has at most {scale} decimal places of {contract.quote_asset}"

@@ -1,8 +1,9 @@
-"""Gives instruments the keys of `[instrument_defaults]` that their tables omit (docs/venue/reference-data.md).
+"""Fills in the keys that an instrument's table omits from `[instrument_defaults]` (docs/venue/reference-data.md).
 
-The values are copied into an instrument when it is added, so a later change of the defaults cannot alter it. An
-existing instrument takes no default for a key that it lacks. TOML cannot state "none", so its table could not
-otherwise be applied again without a change.
+The values are copied into an instrument when it is added, so a later change of the defaults cannot alter it.
+
+If an existing instrument has no value for a key, it does not get the default either. TOML has no null with which to
+keep the key unset, so applying the same table again would otherwise change the instrument.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -16,7 +17,11 @@ from exchange.records.trading.entities import Instrument, InstrumentDefaults
 def select_defaults(
     defaults: InstrumentDefaults, new: Instrument, old: Instrument | None, stated: Collection[str] = ()
 ) -> dict[str, object]:
-    """Return the defaults that `new` takes. `stated` has the keys of its table, whose nulls remove values of `old`."""
+    """Return the defaults that apply to `new`, which replaces `old`.
+
+    `stated` has the keys in the table of `new`. An explicit null there removes the value that `old` has, and gets no
+    default.
+    """
     fits = {"fee_basis": new.max_price is not None, "min_settlement_delay_s": new.cash_settled}
     return {
         key: value

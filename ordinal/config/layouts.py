@@ -1,4 +1,4 @@
-"""The partitions and processes of a config that does not write them out, on one host or a cluster (decision 126)."""
+"""Generates the partition and process tables for a config that relies on `venue.layout` (decision 126)."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -35,7 +35,7 @@ _PROCESSES: dict[str, dict[str, str]] = {
     "low-latency": dict.fromkeys(("sequencer", "gateway-1", "matcher-a"), "order-path"),
     "single": dict.fromkeys(("sequencer", "gateway-1", "matcher-a", "clearing-a", "services"), "venue"),
 }
-"""By layout, the process of each group of roles. A group that is not listed has a process of its own name."""
+"""For each layout, the process in which each group of roles runs. An unlisted group gets a process named after it."""
 _CLUSTER_LAYOUTS = ("standard", "parallel")
 _SECOND_DISK_PROCESS = "committer-2"
 _REFERENCES = (
@@ -43,7 +43,7 @@ _REFERENCES = (
     ("session", "home_partition", PartitionKind.SYMBOL),
     ("participant", "user_partition", PartitionKind.USER),
 )
-"""The array tables that name a partition, with the key and the kind of partition."""
+"""The config keys whose value is a partition, as (array table, key, kind of partition)."""
 _ALL_ADDRESSES = ("0.0.0.0", "::")
 
 
@@ -91,7 +91,11 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
 
 
 def _places_own_roles(text: Mapping[str, Any], is_cluster: bool) -> bool:
-    """Return whether the process tables replace the layout. In a cluster, they need a matcher or a transactor."""
+    """Return whether the config's process tables replace the layout.
+
+    On one host, any process table does. In a cluster, they do only if they run a matcher or a transactor. Otherwise
+    they are added to the layout's processes.
+    """
     tables = text.get("process")
     if not is_cluster or not isinstance(tables, dict):
         return tables is not None
@@ -117,7 +121,7 @@ def _place_on_host(groups: _Groups, layout: str, base: int) -> dict[str, Any]:
 
 
 class _HostPorts:
-    """Hands out the ports of one host. Its first node gets the ports of a single host, and others the next free."""
+    """Assigns the ports on one host. The first node there gets the usual ports, and later nodes the next free ones."""
 
     def __init__(self, base: int) -> None:
         self._base = base
@@ -139,7 +143,8 @@ class _HostPorts:
 def _place_on_nodes(text: Mapping[str, Any], groups: _Groups, base: int) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the node and process tables of a cluster.
 
-    What a node gets depends only on the nodes before it, so that a node which is added at the end changes no other.
+    A node's processes and ports depend only on the nodes listed before it. Appending a node therefore changes no
+    existing node.
     """
     nodes, servers = dict(_as_table(text.get("node"))), _count_servers(text)
     names = list(nodes) or [""]  # validation then reports only the missing nodes
@@ -162,7 +167,7 @@ def _place_on_nodes(text: Mapping[str, Any], groups: _Groups, base: int) -> tupl
 
 
 def _add_own_processes(placed: dict[str, Any], own: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
-    """Return the layout's process tables and the config's. One with a name of the layout replaces that process."""
+    """Merge the config's process tables into the layout's. A table replaces the layout's process of the same name."""
     for name, table in own.items():
         if name in placed and _as_table(table).get("node") not in (None, node := placed[name]["node"]):
             errors.add(f"process.{name}", f"the layout has this process on {node}; choose another name, or that node")
@@ -179,9 +184,10 @@ def _count_servers(text: Mapping[str, Any]) -> int:
 
 
 def _choose_pair_nodes(nodes: Sequence[str], servers: int, index: int) -> Sequence[str]:
-    """Return the nodes of the replicas a and b of the pair with this index. A single node has only replica a.
+    """Return the nodes for replicas a and b of the pair with this index. A single node runs only replica a.
 
-    The pairs take turns on the nodes with a server, as no node that is added can become one of those.
+    The pairs are spread round-robin over the nodes that have a NATS server. An appended node never gets a server, so it
+    moves no pair.
     """
     if not len(REPLICA_TAGS) <= servers <= len(nodes):
         return nodes[: len(REPLICA_TAGS)]
@@ -258,8 +264,8 @@ def _list_groups(
 ) -> _Groups:
     """Return the groups of roles that a layout places in processes.
 
-    No order waits for the `clearing` and `transactor` groups or for `services`. They work in long batches, and so have
-    processes of their own wherever latency matters (architecture, rule 16).
+    The groups `clearing`, `transactor` and `services` are off the order path, and work in long batches. Layouts for
+    which latency matters therefore give them processes of their own (architecture, rule 16).
     """
     symbol = PartitionKind.SYMBOL.select(partitions)
     is_parallel = layout == "parallel"

@@ -1,7 +1,7 @@
 """The keys of `[limits]`, with their defaults and constraints.
 
-Each component defines its limits next to the code that enforces them (architecture, rule 15). Only those that an
-operator has a reason to change are keys (decision 117).
+Each component defines its limits next to the code that enforces them (architecture, rule 15). A limit is a config key
+only if an operator has a reason to change it (decision 117).
 """
 
 from exchange.decoding.runner import CheckpointLimits
@@ -71,7 +71,7 @@ KEYS: dict[type, tuple[str, ...]] = {
     LedgerServiceLimits: ("ledger_timeout_ms",),
     SupervisionLimits: ("crashes_per_minute", "hang_timeout_s", "cluster_wait_s", "stop_grace_ms", "stale_after_ms"),
 }
-"""The fields of each group of limits that a config can set. A venue always has the defaults of the other fields."""
+"""For each group of limits, the fields that a config can set. All other fields always have their defaults."""
 
 DEFAULTS: dict[str, int] = {key: getattr(group(), key) for group, keys in KEYS.items() for key in keys}
 """The default of each `[limits]` key."""
@@ -79,7 +79,7 @@ DEFAULTS: dict[str, int] = {key: getattr(group(), key) for group, keys in KEYS.i
 _CENTURY_DAYS = 36_500
 
 _TICKS_PER_TIMEOUT = {"stall_timeout_ms": 3, "stale_after_ms": 2, "market_data_stale_ms": 2}
-"""The tick intervals that each timeout must cover, so that it cannot expire in a healthy venue."""
+"""The minimum of each timeout, in tick intervals. A shorter timeout could expire in a healthy venue."""
 
 
 def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
@@ -100,7 +100,8 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
     if "tick_interval_ms" not in table:
         values["tick_interval_ms"] = _longest_interval(values)
     if "remembered_orders" in table and "remembered_order_days" not in table:
-        values["remembered_order_days"] = _CENTURY_DAYS  # the operator may have promised that number to the members
+        # The operator may have promised members that many remembered ClOrdIDs, so do not forget any by age.
+        values["remembered_order_days"] = _CENTURY_DAYS
     return LimitTable(values)
 
 
@@ -134,7 +135,8 @@ def _check_tick_interval(limits: LimitTable, errors: ConfigErrors) -> None:
         errors.add("limits.tick_interval_ms", f"{interval_ms} is not allowed; allowed: {allowed}")
         return
     for key, ticks in _TICKS_PER_TIMEOUT.items():
-        # The other timeouts do not stop trading, so any value is accepted if clocks cannot tick faster.
+        # Only `stall_timeout_ms` stops trading when it expires. The other timeouts may be too short if the tick
+        # interval is already the shortest possible.
         if limits.values[key] < ticks * interval_ms and (key == "stall_timeout_ms" or interval_ms > BASE_TICK_MS):
             allowed = f"at least {ticks * interval_ms}, {ticks} times limits.tick_interval_ms"
             errors.add(f"limits.{key}", f"{limits.values[key]} is too small; allowed: {allowed}")

@@ -98,9 +98,10 @@ def load_venue(
 ) -> Venue:
     """Load a config and its credentials file. Raise ConfigError if either is invalid.
 
-    `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
-    without TLS; callers that open ports must pass it explicitly. With `is_backup`, the credentials file is next to the
-    config, and `jetstream.authorities` need not exist. The values that `proxy` has override the config's.
+    - `port_base` shifts every port, and `host` overrides the listen address.
+    - `plain_tcp` allows a non-loopback address without TLS. Callers that open ports must pass it explicitly.
+    - With `is_backup`, the credentials file is next to the config, and `jetstream.authorities` need not exist.
+    - Any values that are set in `proxy` override the config's.
     """
     text = parse_toml(file)
     if proxy is not None and isinstance(settings := text.setdefault("venue", {}), dict):
@@ -134,14 +135,17 @@ def load_venue(
 
 
 def check_self_contained(venue: Venue) -> None:
-    """Raise ConfigError if the files name an entity that the config does not define. A new venue has no others."""
+    """Raise ConfigError if the files name an entity that the config does not define.
+
+    This applies to a new venue, whose log has no entities yet.
+    """
     errors = ConfigErrors(venue.file)
     errors.extend(check_entities(VenueState(), venue.entities, venue.facts))
     if venue.bots is not None:
         errors.extend(check_bot_names(venue.bots, venue.bot_instruments, venue.entities))
     errors.raise_if_any()
     errors = ConfigErrors(venue.credentials_file or venue.file)
-    # The planner reports a missing hash.
+    # Check only for unused passwords here. The planner reports the sessions that lack one.
     sessions = [session.comp_id for session in venue.sessions if session.comp_id in venue.password_hashes]
     _check_owners("passwords", venue.password_hashes, sessions, "a session", errors)
     errors.raise_if_any()
@@ -182,7 +186,7 @@ def check_not_world_writable(credentials: Path, errors: ConfigErrors) -> None:
     with suppress(OSError):  # reported when the file is read
         if (mode := stat.S_IMODE(credentials.stat().st_mode)) & stat.S_IWOTH:
             remedy = advise_private_mode(credentials)
-            if mode == 0o777:  # the mode of every file on a file system without modes
+            if mode == 0o777:  # a file system without Unix permissions shows this mode for every file
                 remedy += ", or if that has no effect, move it to a local disk (in WSL, not under /mnt)"
             errors.add("venue.credentials", f"the file is world-writable (mode {mode:04o}); {remedy}")
 
@@ -321,7 +325,7 @@ def _read_instrument_defaults(
 
 
 def apply_venue_defaults(text: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a parsed config whose participants have the defaults that its `[venue]` sets. It is not validated yet."""
+    """Return a parsed config with the defaults from `[venue]` added to its participants. `text` may be invalid."""
     settings, tables = text.get("venue"), text.get("participant")
     if not isinstance(settings, dict) or not isinstance(tables, list):
         return text
@@ -495,7 +499,7 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     if venue.jetstream is not None and JETSTREAM not in secrets:
         errors.add(f"secrets.{JETSTREAM}", "missing; allowed: 32 or more random characters (openssl rand -hex 32)")
     else:
-        # One host may have the cluster's secret too, so that the same file serves before and after a move.
+        # A venue on one host may have the cluster's secret too, so that the same file serves before and after a move.
         owners = [*listeners, JETSTREAM] if JETSTREAM in secrets else listeners
         _check_owners("secrets", secrets, owners, "a process with a streams_port", errors)
     for name, text_hash in passwords.items():

@@ -7,7 +7,10 @@ from pathlib import Path
 
 CONFIG_VARIABLE = "ORDINAL_CONFIG"
 REQUIRE_CREATE_VARIABLE = "ORDINAL_REQUIRE_CREATE"
-"""If it is 1, as in the systemd unit, even a config without an ID needs `ordinal create` to start empty."""
+"""The variable that makes `ordinal create` mandatory for a new venue, even if its config has no ID.
+
+It takes effect with the value 1, which the systemd unit sets.
+"""
 DEFAULT_CONFIG = Path("venue.toml")
 
 
@@ -29,7 +32,7 @@ def read_venue_key(config: Path, key: str) -> str:
         return ""
     import tomllib  # a venue's own processes seldom get here, and start faster without it
 
-    # The key's own line comes first, because the whole file may take long to parse, or not be TOML.
+    # Try to parse just the key's line first. The whole file may be slow to parse, or not be valid TOML.
     single_lines = [f"[venue]\n{line}" for line in text.splitlines() if line.lstrip().startswith(key)]
     for document in (*single_lines, text):
         with suppress(tomllib.TOMLDecodeError):

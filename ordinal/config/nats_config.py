@@ -26,7 +26,10 @@ _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""
 _SYSTEM_ACCOUNT = "$SYS"
 _MAX_FILE_STORE = 2**60
-"""No limit. The default is three quarters of the space that is free at start-up, and freeing more does not raise it."""
+"""The bytes that a NATS server may store: in effect, no limit.
+
+The server's default is three quarters of the disk space that is free at start-up, and does not rise if more is freed.
+"""
 _STATUS_READERS = ("monitor", AUDITOR, OPERATOR, OBSERVER)
 _LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
 
@@ -34,7 +37,7 @@ _LEDGER_METHODS = {"monitor": ("GET",), OPERATOR: ("GET", "POST")}
 def user_permissions(venue: Venue) -> dict[str, SubjectPermissions]:
     """Return the permissions of every NATS user, by name: one user per process, OPERATOR and OBSERVER.
 
-    A generation that begins with a restore also has RESTORER.
+    A cluster with a nonzero `generation` also has RESTORER, because such a cluster begins with a restore or a move.
     """
     access = access_table(venue)
     duties = {name: process.services for name, process in venue.processes.items()}

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 
 class PortKind(NamedTuple):
-    """A kind of port, and the role that listens on it. Its process must have it if it is `required`."""
+    """A kind of port, and the role that listens on it. If `required`, every process with that role needs the port."""
 
     name: str
     role: str

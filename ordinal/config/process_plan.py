@@ -57,9 +57,9 @@ RESTORER = "RESTORE"
 _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 """A partition, and the patterns of the streams in it that may be read and written."""
 _LEDGER_PROGRESS: _Permission = (CLEARING, (TRANSACTIONS,), ())
-"""Lets a gateway sample the ledger's transactions, to slow down for it (architecture, rule 18)."""
+"""The permission with which a gateway samples the ledger's transactions, for backpressure (architecture, rule 18)."""
 _ASSIGNED_NODES = 3
-"""The nodes whose gateways always read a user partition: as many as have a replica of its log."""
+"""The number of nodes whose gateways always read a given user partition. It equals the usual number of log replicas."""
 
 
 def node_lock_path(data_dir: Path) -> Path:
@@ -70,11 +70,11 @@ def node_lock_path(data_dir: Path) -> Path:
 def default_data_dir(config: Path) -> Path:
     """Return the data directory to use without `--data`: `venue.data_dir`, or else one beside the config.
 
-    Raises UsageError if the config is a link, and both it and its target have one. Also if the directory is another
-    venue's, as after `data_dir` was copied from its config.
+    Raises UsageError if the config is a symbolic link, and both the link and its target have a data directory. It also
+    does if the directory belongs to another venue, as when `data_dir` was copied from that venue's config.
     """
     data_dir, own_id = _locate_data_dir(config), read_venue_key(config, "id")
-    with suppress(OSError):  # a kill switch must get as far as the broken disk
+    with suppress(OSError):  # a broken disk must not stop a kill switch here
         if own_id and (problem := explain_other_venue(str(data_dir), own_id, read_stored_id(data_dir))):
             raise UsageError(f"{config}: {problem}")
     return data_dir
@@ -89,7 +89,7 @@ def _locate_data_dir(config: Path) -> Path:
 
 
 def explain_other_data_dir(venue: Venue, data_dir: Path) -> str:
-    """Return why a venue does not start in a directory, or "". If its config names one, it starts only there."""
+    """Return why a venue will not start in `data_dir`, or "". A config with `venue.data_dir` starts only there."""
     if not read_venue_key(venue.file, "data_dir"):
         return ""
     named = _locate_data_dir(venue.file)
@@ -100,7 +100,7 @@ def explain_other_data_dir(venue: Venue, data_dir: Path) -> str:
 
 
 def add_generation(venue: Venue, name: str) -> str:
-    """Return a name that changes with each restore of a cluster, so that nothing older is used (decision 227)."""
+    """Append the cluster generation to a name, so that a restored cluster reuses nothing of the old (decision 227)."""
     generation = 0 if venue.jetstream is None else venue.jetstream.generation
     return f"{name}-{generation}" if generation else name
 
@@ -166,7 +166,7 @@ def plan_processes(venue: Venue, data_dir: Path, node: str | None = None) -> dic
 def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None) -> ProcessConfig:
     """Return the config of a peer that is not a venue process: OPERATOR or OBSERVER.
 
-    It prefers the NATS server of `node`, which by default is the node on which it runs, if any.
+    The peer prefers the NATS server of `node`. By default, that is the node on which the peer runs, if any.
     """
     data_dir = data_dir.resolve()
     process = Process(peer, (), {}, "unix", node=node)
@@ -174,7 +174,10 @@ def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None
 
 
 def build_command_target(venue: Venue, data_dir: Path) -> CommandTarget:
-    """Return what a command needs to reach a venue from any working directory. Only a cluster is reached by ports."""
+    """Return the options with which a command reaches a venue from any working directory.
+
+    Only a cluster needs `port_base`, because a venue on one host is reached through Unix sockets.
+    """
     data_dir = data_dir.resolve()
     return CommandTarget(
         config=printable(str(venue.file.absolute())),
@@ -184,8 +187,9 @@ def build_command_target(venue: Venue, data_dir: Path) -> CommandTarget:
 
 
 def nats_password(venue: Venue, user: str) -> str:
-    """Derive a NATS user's password from the cluster's secret. A process cannot compute the others' from its own."""
-    if (derived := venue.secrets.get(f"{JETSTREAM}/{user}")) is not None:  # a stored deployment lacks the secret
+    """Derive a NATS user's password from the cluster's secret. One password does not reveal the others."""
+    # A stored deployment has the derived passwords instead of the cluster's secret.
+    if (derived := venue.secrets.get(f"{JETSTREAM}/{user}")) is not None:
         return derived
     identity = f"{add_generation(venue, venue.name)}/{user}"
     return hmac.new(venue.secrets[JETSTREAM].encode(), identity.encode(), "sha256").hexdigest()
@@ -260,13 +264,15 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
         has_backpressure = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
         progress = [_LEDGER_PROGRESS] if has_backpressure else []
         return [*orders, *reports, *progress, journal, *_market_data_permissions(venue)]
-    if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
+    # In a cluster, these roles read every partition through NATS, because there are no log files.
+    if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):
         return [(name, ("*",), ()) for name in venue.partitions]
     if role.kind == "monitor":
         reports = [(name, ("*",), ()) for name in venue.user_partitions]  # for the member API
         return [(COMMAND, (plans.STREAM,), ()), *reports, *_market_data_permissions(venue)]
     if role.kind == "ledger":
-        # Statements need the trading calendar, which the local engine's history reads from the log files.
+        # Statements need the trading calendar. On the local engine it is read from the log files, which needs no
+        # permission.
         calendars = venue.symbol_partitions if venue.jetstream is not None else ()
         return [
             *((name, (reference_data.STREAM, venue_time.STREAM), ()) for name in calendars),
@@ -274,7 +280,7 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             (COMMAND, (plans.STREAM, checkpoint_stream(TRANSACTOR, CLEARING, "*")), ()),
             (STATE, (snapshot_stream(TRANSACTOR, CLEARING, "*"),), ()),
         ]
-    if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log
+    if role.partition is None or role.kind == AUDITOR:  # an auditor reads the log files directly
         return []
     if role.kind == CLOCK:
         return [(role.partition, (), (clock.STREAM,))]
@@ -352,7 +358,8 @@ def _jetstream_address(
     own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != own)
     servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
     password = nats_password(venue, process.name)
-    # A gateway trades without samples of the ledger, so they have no say in its choice of a server.
+    # List the partitions that count when the process chooses a NATS server. The clearing partition does not count for a
+    # gateway, which can trade without sampling the ledger.
     own_rows = (row for row in access if row.process == process.name)
     partitions = tuple(row.partition for row in own_rows if (row.partition, row.reads, row.writes) != _LEDGER_PROGRESS)
     return JetStreamAddress(
@@ -420,10 +427,11 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
 
 
 def _is_assigned(venue: Venue, gateway: Process, user_partition: str) -> bool:
-    """Return whether a gateway reads a user partition even without a session there (decision 270).
+    """Return whether a gateway reads a user partition even if it has no session there (decision 270).
 
-    The first user partition is assigned to the first three nodes that have a port, the second to the second to fourth,
-    and so on in a ring. Each kind of port has its own ring, so that three nodes measure every absent drop copy.
+    Each user partition is assigned to three nodes, in a ring: the first partition to nodes 1 to 3, the second to nodes
+    2 to 4, and so on. Order entry and drop copy each have their own ring, of the nodes that have that port. Three nodes
+    therefore measure the unread reports of every drop copy, even while it is not connected.
     """
     for purpose in gateway.ports.keys() & {"order_entry", "drop_copy"}:
         serving = {process.node for process in venue.processes.values() if purpose in process.ports}

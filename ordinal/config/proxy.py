@@ -16,7 +16,10 @@ _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST_NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")
 _PREFIX = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9_.~-]*)*")
 _OWN_PATHS = ("api", "client", "console", "health", "metrics", "play", "show", "static", "teach")
-"""With such a prefix, a port could not tell whether the proxy has removed it."""
+"""The first path segments that the venue itself serves. The path of `public_url` must not begin with one.
+
+Otherwise the venue could not tell whether the proxy has stripped that prefix from a request.
+"""
 _URL_EXAMPLE = "allowed: such as https://venue.example.com or https://example.com:8443/class"
 
 

@@ -1,7 +1,7 @@
-"""Counts the streams that a venue's participants and sessions can come to need.
+"""Counts the streams that a venue's participants and sessions may eventually need.
 
-A stream is opened by its first record, which may come years after its participant was added, and it is never removed.
-A user partitioner that cannot open one stops the reports of all members. So `streams_per_partition` is enforced when a
+A stream is opened by its first record, which may come years after its participant was added. It is never removed. If a
+user partitioner cannot open a stream, the reports of all members stop. So `streams_per_partition` is enforced when a
 participant or a session is added, which is the last moment at which a refusal does no harm.
 """
 
@@ -28,7 +28,7 @@ def check_streams(state: VenueState, records: Sequence[RefdataRecord], symbol_pa
     comp_ids = (record.session.comp_id for record in records if isinstance(record, SessionSet))
     added = _count(
         (it for it in participants if it.name not in state.participants),
-        # A start gives the existing tokens a session for each new monitor, and must not fail.
+        # Exempt the sessions of existing tokens. A start adds such sessions for each new monitor, and must not fail.
         (it for it in comp_ids if it not in state.session_owners and find_token_name(it) not in state.tokens),
         symbol_partitions,
     )

@@ -8,14 +8,14 @@ from exchange.runtime.times import DAY_S, UtcSeconds
 from gateway.sessions.reset_schedule import load_zone
 
 _PUBLISHED_S = 20 * 365 * DAY_S
-"""How far ahead a record holds offsets."""
+"""How far into the future a calendar record lists the time zone's offsets."""
 _CHECKED_S = 10 * 365 * DAY_S
-"""How far ahead the published offsets must agree with the time zone database."""
+"""How far into the future the published offsets must agree with the time zone database, or else they are renewed."""
 
 
 def resolve_future_offsets(name: str, now: UtcSeconds) -> ZoneOffsets:
     """Return a zone's offsets for a record that is published at `now`, in seconds UTC. See `resolve_offsets`."""
-    # The day in progress may have had its new end up to two days ago.
+    # Start three days back, because a new calendar can put the end of the current trading day up to two days ago.
     return resolve_offsets(name, now - 3 * DAY_S, now + _PUBLISHED_S)
 
 

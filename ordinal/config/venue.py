@@ -93,7 +93,10 @@ class Venue:
     tls: TlsEntry | None = None
     tokens: Tokens = field(default_factory=dict)
     unshared_tokens: tuple[str, ...] = ()
-    """The tokens that state `shared_references = false`, which a Token cannot tell from the omitted key."""
+    """The names of the tokens with an explicit `shared_references = false`.
+
+    A Token cannot show this, because an omitted key is false there too.
+    """
     assets: tuple[Asset, ...] = ()
     http_hosts: tuple[str, ...] = ()
     cors_origins: tuple[str, ...] = ()
@@ -106,18 +109,18 @@ class Venue:
     require_credit_check: bool = False
     self_trade_prevention: str | None = None
     instrument_defaults: InstrumentDefaults | None = None
-    """None if the file has no such table. `instruments` do not include these values."""
+    """The `[instrument_defaults]` table, or None if there is none. It has not been applied to `instruments`."""
     bots: BotsTable | None = None
     bot_instruments: tuple[BotInstrumentTable, ...] = ()
     jetstream: JetStreamTable | None = None
     nodes: Mapping[str, NodeTable] = field(default_factory=dict)
     credentials_file: Path | None = None
     refuses_demo_credentials: bool = False
-    """Whether it was started without `--allow-demo-credentials`."""
+    """Whether the venue was started without `--allow-demo-credentials`."""
     id: str = ""
     """The ID that ties the config to its logs, or "" if it has none (decision 256)."""
     needs_permit: bool = False
-    """Whether it starts with an empty log only after `ordinal create`."""
+    """Whether the venue may start with an empty log only after `ordinal create`."""
 
     @property
     def entities(self) -> Entities:
@@ -134,7 +137,7 @@ class Venue:
 
     @property
     def facts(self) -> VenueFacts:
-        """What this deployment offers to entities."""
+        """The properties of this deployment that entities are checked against."""
         return VenueFacts(
             comp_id=self.comp_id,
             symbol_partitions=self.symbol_partitions,
@@ -222,7 +225,7 @@ class Venue:
         return PartitionKind.USER.select(self.partitions)
 
     def listen_host(self, process: Process, port: str = "") -> str:
-        """Return the address on which a process's ports listen, or the one with this name in `PORTS`."""
+        """Return the address on which a process listens. `port` is a name in `PORTS`; only `public` can differ."""
         if port == "public" and self.public_host:
             return self.public_host
         return self.host or self.nodes[str(process.node)].host

@@ -29,7 +29,7 @@ _CREDIT_STREAMS = (CREDIT, trade_tape.STREAM, TRADES_PREFIX, TRANSACTIONS)
 
 
 def list_affected(state: VenueState, decoder: str, record: Record) -> list[str]:
-    """Return the checked participants whose credit is wrong if `decoder` skips a record."""
+    """Return the credit-checked participants whose budgets would be wrong if `decoder` skipped this record."""
     if decoder not in _CREDIT_DECODERS or not state.rules.suspends_budgets:
         return []
     checked = [name for name, each in state.participants.items() if each.participant.credit_check]

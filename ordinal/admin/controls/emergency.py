@@ -1,7 +1,8 @@
 """Sends kill switches and halts on the emergency streams (decision 81).
 
-No step waits for all partitions, for another writer or for a status, so a fault of any of them does not delay it.
-A command that a partition does not take promptly is also made pending (ordinal.admin.controls.pending).
+These commands must work while other things fail. So sending one to a partition does not wait for all the other
+partitions, for another writer, or for the status of a process. If a partition does not take a command promptly, the
+command is also stored as a pending command (see `pending.py`).
 """
 
 import asyncio
@@ -46,17 +47,18 @@ _Outcome = Confirmation | CommandError
 _SESSION = "order-entry session"
 _STREAM = emergency_stream(OPERATOR)
 _SPARE_STREAMS = tuple(f"{_STREAM}/{number}" for number in range(2, 9))
-"""A hung command keeps the stream that it has opened."""
+"""The streams to try if `_STREAM` is in use. A command that hangs keeps its stream open, and must not block others."""
 _PATIENCE_S = 0.5
-"""How long a command waits for a session's home partition before it asks another."""
+"""How long a command waits for a session's home partition, before it looks for the session in the other partitions."""
 _CONNECTING_S = 0.25
 """How long a command tries to connect before it also checks whether the venue is stopped."""
 _LISTING_S = 1.0
-"""How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
+"""The timeout for the list of running partitions. It delays only the reply: the kill switch is in effect by then."""
 _UNCONNECTED_S, _NOT_DURABLE_S = 1.0, 3.0
-"""When a command becomes pending in a partition that is not connected, and in one where it is not yet durable.
+"""The times after which a command is made pending for a partition: if not connected, and if not yet durable there.
 
-It does not wait for its timeouts, because the venue may return before then, with orders that would get ahead of it.
+They are much shorter than the command's timeouts. The venue may come back at any moment, and its queued orders would
+then get ahead of a command that is not pending yet.
 """
 
 
@@ -64,17 +66,20 @@ It does not wait for its timeouts, because the venue may return before then, wit
 class _Names:
     venue: VenueState = field(default_factory=VenueState)
     sessions: dict[str, None] = field(default_factory=dict)
-    """Every order-entry session that has existed. A removed one may still have orders."""
+    """Every order-entry session that has ever existed. A removed session may still have orders to cancel."""
 
 
 class PartitionNames(StreamSummary[_Names]):
-    """The names in a partition's reference data. Unlike a plan, a kill switch ignores records that it cannot read."""
+    """The names that a kill switch or a halt can target, from one partition's reference data.
+
+    Unlike the planner, this ignores records that it cannot decode, so that they cannot block a kill switch.
+    """
 
     def __init__(self, partition: str) -> None:
         super().__init__(partition, reference_data.STREAM, _Names)
 
     async def read(self, peer: OperatorPeer, command: EmergencyCommand) -> list[str]:
-        """Return the names of the kind that a command has."""
+        """Return the known instruments, participants or sessions, whichever kind `command` targets."""
         names = await self.update(peer)
         if isinstance(command, InstrumentHalted):
             return list(names.venue.instruments)
@@ -88,16 +93,16 @@ class PartitionNames(StreamSummary[_Names]):
 
 
 class _Delivery:
-    """How far one command has got. Each partition has its own connection, so that its failure affects no other."""
+    """The progress of one command. Each partition has its own connection, so that its failure affects no other."""
 
     def __init__(self, deployment: Deployment, authority: Authority) -> None:
         self.authority = authority
         self.partitions = deployment.venue.symbol_partitions
-        """Those that need the command. For a halt, that is only one, once it is known."""
+        """The partitions that need the command. For a halt, this shrinks to the instrument's, once that is known."""
         self.peers = {name: OperatorPeer(deployment.venue, deployment.data_dir, authority) for name in self.partitions}
         self.is_name_checked = False
         self.may_be_repeat = False
-        """Whether a sequencer may have taken the command from the pending ones first."""
+        """Whether the command has been made pending, so that a sequencer may have appended it already."""
         self.is_durable: dict[str, Callable[[], bool]] = {}
 
     def list_unconnected(self) -> list[str]:
@@ -113,22 +118,24 @@ async def run_emergency_command(
     names: dict[str, PartitionNames] | None = None,
     authorize: Authorize = lambda: None,
 ) -> str:
-    """Send a kill switch to every partition, or a halt to the instrument's, and return a summary.
+    """Send a kill switch to every partition, or a halt to the instrument's partition, and return a summary.
 
-    Raises CommandError unless every partition has confirmed it, and then says whether it is pending. Repeating a
-    command is safe. A caller that sends many keeps `names` between them, which starts empty, so that each reads only
-    the new reference data.
+    Raises CommandError unless each of these partitions has confirmed the command. The error says whether the command is
+    pending. Repeating a command is safe.
+
+    `names` is a cache, which starts empty. A caller that sends many commands passes the same one each time, so that
+    only new reference data is read.
     """
     venue = deployment.venue
     if not venue.symbol_partitions:
         raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
-    encode_checked(command)  # an invalid command must neither become pending nor remove one that is
+    encode_checked(command)  # validate first, so that an invalid command cannot change the pending commands
     delivery = _Delivery(deployment, Authority(authorize))
     names = {} if names is None else names
     names |= {name: PartitionNames(name) for name in venue.symbol_partitions if name not in names}
     deliver = partial(_deliver, deployment, command, names, delivery)
     if isinstance(command, KillSwitchSet) and not command.active:
-        authorize()  # removing a pending command needs no peer
+        authorize()  # check here, because a pending command is removed without a peer, which would check
         return await lift_command(deployment, command, deliver)
     return await _deliver_or_keep(start_awaited(deliver()), delivery, CommandKeeper(deployment, command))
 
@@ -201,7 +208,7 @@ def _has_no_effect(confirmation: Confirmation) -> bool:
 
 
 async def _wait_for_stop(deployment: Deployment, peers: Mapping[str, OperatorPeer]) -> str:
-    """Return why the peers certainly cannot connect, or "". This only saves waiting for their timeouts."""
+    """Return why the venue is certainly down, or "". This only lets a command fail before its timeouts expire."""
 
     def has_connected() -> bool:
         return any(peer.client(name).epoch(name) is not None for name, peer in peers.items())
@@ -212,12 +219,13 @@ async def _wait_for_stop(deployment: Deployment, peers: Mapping[str, OperatorPee
         reason = "" if has_connected() else await explain_stop(venue, data_dir)
     except UnreachableError as error:
         return "" if has_connected() else str(error)
-    # A cluster's servers store a command even while no node runs, and a node may only be unable to say that it does.
+    # In a cluster, ignore whether the nodes are stopped. The NATS servers store a command even while no node runs, and
+    # a node that does not answer may still be running.
     return f"{name_venue(venue, data_dir)}: {reason}" if reason and not venue.nodes and not has_connected() else ""
 
 
 async def _list_running_partitions(deployment: Deployment, command: EmergencyCommand) -> list[str]:
-    """Return the venue's partitions if a status has them, to notice any that an outdated config lacks."""
+    """Return the partitions that the running venue reports, if any. An outdated config may lack some of them."""
     if isinstance(command, InstrumentHalted):
         return []
     async with open_status_client(deployment.observer) as client:
@@ -234,7 +242,8 @@ async def _send_to_partitions(
             stack.push_async_callback(peer.close)
         if isinstance(command, InstrumentHalted):
             delivery.partitions = (await _find_name(peers, names, command),)
-        elif command.active and command.scope is not KillScope.VENUE:  # a switch can outlive its session
+        # Lifting a kill switch skips the lookup, because the switch can outlive its session.
+        elif command.active and command.scope is not KillScope.VENUE:
             await _find_name(peers, names, command)
         delivery.is_name_checked = True
         outcomes = await asyncio.gather(*(_send(delivery, name, payload) for name in delivery.partitions))
@@ -287,9 +296,10 @@ def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outco
 async def _find_name(
     peers: Mapping[str, OperatorPeer], names: Mapping[str, PartitionNames], command: EmergencyCommand
 ) -> str:
-    """Return the first partition to confirm that it has what a command names.
+    """Return the first partition that reports the instrument, participant or session that a command targets.
 
-    Raises UnknownNameError, or UnreachableError if only a partition that does not respond could know the name.
+    If none does, raises UnknownNameError. It raises UnreachableError instead if a partition has not responded, because
+    that partition might know the name.
     """
     if isinstance(command, InstrumentHalted):
         kind, name = "instrument", command.symbol
@@ -306,7 +316,9 @@ async def _find_name(
                     known[partition] = await retry_until_connected(partial(names[partition].read, peer, command))
                     if kind == _SESSION and name not in known[partition]:
                         await asyncio.sleep(_PATIENCE_S)
-                        if len(known) < len(peers):  # only its home partition defines a session
+                        # Only a session's home partition has it in its reference data. That may be the partition that
+                        # has not answered, so look for the session's order stream here.
+                        if len(known) < len(peers):
                             known[partition] += await retry_until_connected(partial(_list_sessions, peer, partition))
         except (CommandError, LogError) as error:
             silent.append(str(error))

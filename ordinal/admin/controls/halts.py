@@ -1,4 +1,7 @@
-"""Finds the halts and the venue's kill switch, as the matchers have them after every earlier command."""
+"""Asks the matchers which instruments are halted, and whether the venue's kill switch is active.
+
+Each answer comes from a matcher that has applied all earlier commands.
+"""
 
 import shlex
 from collections.abc import Collection, Iterable
@@ -41,7 +44,9 @@ async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str
 
 async def is_venue_killed(peer: OperatorPeer) -> bool:
     """Return whether the venue's kill switch is pending, or active in any partition. Raises UnreachableError."""
-    try:  # first, because a command stops being pending only once the log has it
+    # Check the pending commands before the matchers. A command moves from there to the log, so the other order could
+    # miss it in both places.
+    try:
         pending = await call_with_timeout(PendingCommands(peer.data_dir).read)
     except OSError as error:
         raise UnreachableError(f"the pending commands cannot be read: {system_reason_of(error)}") from error
@@ -83,7 +88,7 @@ class _LatestEvent:
 
 
 class LossWatch(StreamSummary[_LatestEvent]):
-    """Follows the losses and the resumptions of trading in one partition."""
+    """Tracks the data losses and the resumptions of trading in one partition."""
 
     def __init__(self, partition: str) -> None:
         super().__init__(partition, operator_commands.STREAM, _LatestEvent)

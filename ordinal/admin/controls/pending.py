@@ -44,13 +44,16 @@ from ordinal.errors import CheckFailedError, CommandError, RejectedError, Unknow
 from ordinal.history.venue_log import explain_stop, read_entities, read_log
 
 _LOG_TIMEOUT_S = 10.0
-"""How long a command may read the log of a stopped venue. It has stored or removed the pending command by then."""
+"""The timeout for reading the log of a stopped venue. The pending command is stored or removed before that read."""
 
 _Result = TypeVar("_Result")
 
 
 class CommandKeeper:
-    """Keeps one command, at most once for each partition, so that an `unkill` in between is not undone."""
+    """Stores one command as a pending command.
+
+    It does so at most once for each partition. Storing it again could undo an `unkill` that has removed it meanwhile.
+    """
 
     def __init__(self, deployment: Deployment, command: EmergencyCommand) -> None:
         self._deployment = deployment
@@ -73,7 +76,7 @@ class CommandKeeper:
         return bool(self._kept)
 
     async def keep(self, partitions: Iterable[str]) -> None:
-        """Make the command pending for these partitions, if that is possible. `explain` tells."""
+        """Make the command pending for these partitions, if possible. Call `explain` for the outcome."""
         places = [None for _ in partitions] if isinstance(self._command, InstrumentHalted) else partitions
         commands = (PendingCommand(self._command, place, self._given_at) for place in dict.fromkeys(places))
         new = [pending for pending in commands if pending not in self._kept]
@@ -88,7 +91,7 @@ class CommandKeeper:
             self._failure = str(error)
         else:
             self._kept.update(new)
-            # A move may have read the pending commands just before this one was stored.
+            # Check again. A move of the venue may have read the pending commands just before this one was stored.
             self._failure = _explain_no_store(self._deployment)
             await asyncio.sleep(CHECK_INTERVAL_NS / SECOND_NS)
 
@@ -143,7 +146,7 @@ class CommandKeeper:
             names = await _read_stopped(self._deployment, partial(_list_names, self._deployment, command))
             if not names:
                 return [f"The name {name} was NOT checked, so check its spelling yourself"]
-            if name not in names:  # kept all the same, because the log may be about to be restored
+            if name not in names:  # the command stays pending, because the log may be about to be restored
                 return [f"The name {name} was checked, and is NOT IN THE LOG; allowed: {list_names(names)}"]
         return [f"The name {name} was checked"]
 
@@ -151,7 +154,7 @@ class CommandKeeper:
 async def lift_command(deployment: Deployment, command: EmergencyCommand, lift: Callable[[], Awaitable[str]]) -> str:
     """Remove a kill switch or a halt from the pending commands, then `lift` it in the log, and return a summary.
 
-    In the other order, a crash in between would bring it back.
+    In the opposite order, a crash between the two steps would leave the command pending, and it would apply again.
     """
     subject = name_command(command)
     if deployment.venue.nodes:
@@ -181,7 +184,7 @@ async def lift_command(deployment: Deployment, command: EmergencyCommand, lift: 
 
 
 def is_pending_halt(data_dir: Path, symbol: str) -> bool:
-    """Return whether a halt may be pending. That is a reason to run `resume` although the venue is stopped."""
+    """Return whether a halt of `symbol` may be pending. If so, `resume` has work to do even in a stopped venue."""
     try:
         commands = [pending.command for pending in PendingCommands(data_dir).read()]
     except OSError:
@@ -194,20 +197,23 @@ def _explain_no_store(deployment: Deployment) -> str:
         return "a cluster keeps no command outside its log, because other nodes could trade without this one"
     if retirement := _find_retirement(deployment):
         return f"the venue has moved to {retirement.destination}"
-    with suppress(OSError):  # a broken disk is what the spare file is for
+    with suppress(OSError):  # if the disk is broken, the command is stored in the spare file
         if not has_run(deployment.data_dir):
             return f"no venue has run in {deployment.data_dir}; mount its disk, or pass the right one with --data"
     return ""
 
 
 def _find_retirement(deployment: Deployment) -> MoveNote | None:
-    with suppress(LogError, OSError):  # a broken disk must not refuse a kill switch
+    with suppress(LogError, OSError):  # a kill switch must work even if the disk is broken
         return load_retirement(deployment.data_dir)
     return None
 
 
 async def _explain_other_directory(deployment: Deployment) -> str:
-    """Return a sign that the venue uses another data directory, and so will not read this one's commands, or ""."""
+    """Return any evidence that the venue runs from another data directory, or "".
+
+    Such a venue would never read the commands that are pending in this directory.
+    """
     venue, data_dir = deployment.venue, deployment.data_dir
     sign = explain_other_data_dir(venue, data_dir)
     for gateway in venue.processes_running("gateway"):
@@ -217,12 +223,15 @@ async def _explain_other_directory(deployment: Deployment) -> str:
             except OSError as error:
                 if error.errno == errno.EADDRINUSE:
                     sign = sign or f"another process has the venue's port {port}"
-    # Asked last, because the venue may have started here meanwhile.
+    # Check for a stopped venue last. It may have started in this directory meanwhile, and taken the ports itself.
     return f"no venue is running there, and {sign}" if sign and await explain_stop(venue, data_dir) else ""
 
 
 async def _read_stopped(deployment: Deployment, read: Callable[[], _Result]) -> _Result | None:
-    """Return what `read` finds in the log, or None. A process that may carry orders must not read it (decision 176)."""
+    """Return the result of `read`, which reads the log, or None if the venue is running or the read fails.
+
+    In a running venue, this process may carry orders, and so must not read the log (decision 176).
+    """
     try:
         if await explain_stop(deployment.venue, deployment.data_dir):
             return await call_with_timeout(read, _LOG_TIMEOUT_S)
@@ -255,7 +264,7 @@ def _is_in_force(log: History, command: EmergencyCommand) -> bool:
 
 
 def _find_effect(logged: OperatorCommand | None, command: EmergencyCommand) -> bool | None:
-    """Return whether a logged command leaves `command` in force, or None if it does not affect it."""
+    """Return True if `logged` sets the kill switch or halt of `command`, False if it lifts it, and otherwise None."""
     if isinstance(command, KillSwitchSet):
         return logged.active if isinstance(logged, KillSwitchSet) and logged.target == command.target else None
     if isinstance(logged, InstrumentHalted | InstrumentResumed | PhaseSet) and logged.symbol == command.symbol:

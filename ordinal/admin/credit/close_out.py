@@ -46,11 +46,11 @@ from ordinal.errors import CommandError, RejectedError, UsageError
 
 _STREAM = operator_commands.emergency_stream(f"{OPERATOR}/close-out")
 _DIGITS = 80
-"""Enough for exact sums of the ledger's 128-bit amounts."""
+"""The precision of Decimal arithmetic here. It is enough for exact sums of the ledger's 128-bit amounts."""
 
 
 class BalanceReading(NamedTuple):
-    """A member's balances at `time`. They include the trades below `end` of the instrument's partition."""
+    """A member's balances, read at `time`. They include all trades before position `end` of the symbol partition."""
 
     balances: Balances
     end: int
@@ -75,7 +75,8 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
             raise ApiError("conflict", f"close-out: {Rules.has_close_outs.requirement}")
         if not state.participants[name].participant.credit_check:
             raise ApiError("conflict", f"{name} is not credit-checked, so it is never overdrawn")
-        # Two partitions can trade the same asset. Holding the stream in all lets one close-out run at a time.
+        # Open the close-out stream in every partition, as a lock, so that only one close-out runs at a time. Two
+        # partitions can trade the same asset.
         for each in context.venue.symbol_partitions:
             await peer.open(each, _STREAM)
         used = await list_used_sessions(peer)
@@ -135,7 +136,7 @@ def build_close_out(
 
 
 def _find_position(balances: Balances, instrument: Instrument) -> Decimal:
-    """Return what an account owes of the base asset, which is negative, or else what it has outside its holds."""
+    """Return the net position to close: negative if short, and otherwise the amount free of holds and collateral."""
     if (balance := balances.balances.get(instrument.base_asset)) is None:
         return Decimal(0)
     total = Decimal(balance.total)
@@ -143,14 +144,17 @@ def _find_position(balances: Balances, instrument: Instrument) -> Decimal:
 
 
 def _find_cash(balances: Balances, asset: str) -> Decimal:
-    """Return what a buy may spend. Reservations do not count, because the block has canceled their orders."""
+    """Return the cash that a buy may spend.
+
+    Funds that are reserved for orders count as free. An overdrawn account is blocked, so its orders are canceled.
+    """
     if (it := balances.balances.get(asset)) is None:
         return Decimal(0)
     return max(Decimal(0), Decimal(it.total) - Decimal(it.held) - Decimal(it.collateral) + Decimal(it.credit_line))
 
 
 def _select_recipient(state: VenueState, name: str, used_sessions: Container[str]) -> str:
-    """Return the one FIX session that gets the reports, if any. With several, a member could book a fill twice."""
+    """Return the FIX session that gets the reports, or "". If several got them, a member could book a fill twice."""
 
     def rank(comp_id: str) -> tuple[bool, bool, bool, str]:
         is_read_only = state.sessions[comp_id].session.read_only
@@ -165,7 +169,7 @@ def _select_recipient(state: VenueState, name: str, used_sessions: Container[str
 
 
 def _select_account(state: VenueState, name: str, recipient: str) -> str | None:
-    """Return the Account(1) that the member's own order would have, so that a drop copy of it has the fills."""
+    """Return the Account(1) that the member's own order would have, so that the account's drop copy gets the fills."""
     if recipient and (account := state.sessions[recipient].session.default_account):
         return account
     registered = [account for account, it in state.accounts.items() if it.account.participant == name]
@@ -173,7 +177,10 @@ def _select_account(state: VenueState, name: str, recipient: str) -> str | None:
 
 
 def _ends_order(record: TapePayload) -> bool:
-    """Return whether a record of a close-out's cause is its outcome. Others can be about expiries or stop orders."""
+    """Return whether a tape record that a close-out has caused is its outcome: a last fill, a cancel or a reject.
+
+    The same command can also cause records about other orders, such as expiries and triggered stops.
+    """
     if isinstance(record, Trade):
         return record.taker.order_position == record.cause and not record.taker.leaves_qty
     if isinstance(record, OrderCanceled):
@@ -192,7 +199,7 @@ def _describe_order(partition: str, command: CloseOut, last: TapePayload | None)
 
 
 async def _describe_debt(context: Context, name: str) -> str:
-    """Say what is still owed. The order has executed, so a failure to read that is no error."""
+    """Say what the member still owes. The order has already executed, so a failure to read the debt is not an error."""
     with suppress(ApiError, CommandError):
         if (balances := await read_booked_balances(context, name)) is not None:
             debts = ", ".join(f"{amount} {asset}" for asset, amount in balances.overdrawn.items())

@@ -1,10 +1,11 @@
 """Rejects a bust, a correction or a settlement that would overdraw a credit-checked member.
 
-The check waits until the ledger has booked everything so far, and adds what the command would move to the booked
-balances. It is an estimate: it counts the fees at the trade's rates, but no fee function, and no amount below a minor
-unit. It is also only advice, because members go on trading and withdrawing (decision 253).
+The check waits until the ledger has booked all trades so far. It then adds the amounts that the command would move to
+the booked balances. The result is an estimate: it includes the fees at the trade's rates, but ignores fee functions and
+amounts below a minor unit. It is no guarantee either, because members go on trading and withdrawing (decision 253).
 
-The other checks that must wait for the ledger are here too: of ending a credit check or a credit line, and of a move.
+Three other checks are here because they too wait for the ledger. They apply when a credit check is turned off, when a
+credit line is dropped, and when a contract moves to another partition.
 """
 
 import asyncio
@@ -46,7 +47,7 @@ from ordinal.client.ledger_operator import call_ledger, find_balances
 from ordinal.errors import CommandError, UnreachableError
 
 LEDGER_WAIT_S = 5.0
-"""How long a command waits for the ledger to book the trades that precede it. It is below the TIMEOUT_S of a poll."""
+"""How long a command waits for the ledger to book the earlier trades. It must be below the polls' TIMEOUT_S."""
 LISTED_OVERDRAFTS = 50
 
 _REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
@@ -65,7 +66,7 @@ def list_checked(context: Context, state: VenueState) -> list[str]:
 async def check_amendment(
     context: Context, peer: OperatorPeer, partition: str, command: AmendTrade, trade: Trade | LogError
 ) -> None:
-    """Raise ApiError if a bust or a correction would overdraw a checked member, or if that cannot be known."""
+    """Raise ApiError if a bust or correction would overdraw a credit-checked member, or if that cannot be known."""
     state = await context.writer.log.update(peer)
     if not (checked := list_checked(context, state)):
         return
@@ -81,7 +82,7 @@ async def check_amendment(
 def _estimate_changes(
     state: VenueState, booked: BalancesByAccount, latest: Trade | TradeAmended, command: AmendTrade
 ) -> _Changes:
-    """Return the difference between a trade's `latest` terms and the command's. A bust is a quantity of 0."""
+    """Return the funds that would move if a trade's `latest` terms became the command's. A bust has quantity 0."""
     instrument, units = state.last_settings[latest.symbol], latest.units
     base, quote, delisting = instrument.base_asset, instrument.quote_asset, state.delisted.get(latest.symbol)
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
@@ -101,9 +102,11 @@ def _estimate_changes(
             changes[half.participant, quote] += Fraction(refund, 10**fee.decimals)
     result = state.announced.get(latest.symbol)
     for name, balances in booked.items():
-        if delisting is not None and delisting.settlement_price is not None:  # the new position is paid at once
+        # The contract is settled, so the ledger converts the change of the position to cash at once.
+        if delisting is not None and delisting.settlement_price is not None:
             changes[name, quote] += changes.pop((name, base)) * Fraction(delisting.settlement_price)
-        elif price := instrument.max_price or (result and result.price):  # a short position locks this, or will pay it
+        # A short position needs cash at this price: as collateral, or to pay the announced result.
+        elif price := instrument.max_price or (result and result.price):
             short = -Fraction(balances[base].total if base in balances else 0)
             covered = max(short, Fraction()) - max(short - changes[name, base], Fraction())
             if instrument.max_price is None:
@@ -115,9 +118,9 @@ def _estimate_changes(
 
 
 async def check_settlement(context: Context, symbol: str, price: str, *, is_delayed: bool) -> None:
-    """Raise ApiError if a settlement would overdraw a checked member, or if that cannot be known.
+    """Raise ApiError if a settlement would overdraw a credit-checked member, or if that cannot be known.
 
-    A delayed one is also rejected if a checked member could withdraw what it owes before the payment.
+    A delayed settlement is also rejected if such a member could withdraw what it owes before the payment.
     """
     state = context.writer.log.state
     async with context.connect() as peer:
@@ -167,10 +170,11 @@ async def find_checks_in_use(
 
 
 async def find_early_moves(context: Context, peer: OperatorPeer, plan: Plan) -> list[Problem]:
-    """Return a problem for each collateralized contract that a plan moves while the ledger may lack some of its trades.
+    """Return a problem for each collateralized contract that a plan moves, if the ledger is behind.
 
-    The ledger could otherwise book trades of the new partition, or the settlement, before them. It would then lock and
-    pay for positions that do not exist. The plan has locked the contract's halt, so no further trade can follow.
+    The ledger must book the old partition's trades first. If it booked the new partition's trades or the settlement
+    before them, it would lock and pay cash for positions that do not exist. The old partition makes no further trades:
+    the contract is halted, and the planner keeps it from being resumed.
     """
     listed = context.writer.log.state.last_settings
     keys = [
@@ -193,7 +197,7 @@ async def find_early_moves(context: Context, peer: OperatorPeer, plan: Plan) -> 
 async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mapping[str, list[str]]) -> list[Problem]:
     """Return a problem for each dropped credit line that a balance or an open order uses, or may use.
 
-    `dropped` has the assets of the lines, by participant.
+    `dropped` maps each participant to the assets whose credit lines it loses.
     """
     if not dropped or not context.venue.has_ledger:
         return []
@@ -219,9 +223,10 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
 
 
 async def read_booked_balances(context: Context, name: str, await_blocks: bool = False) -> Balances | None:
-    """Return an account's balances once the ledger has booked everything so far, or None if there is no such account.
+    """Return an account's balances once the ledger has booked all trades so far, or None if it has no such account.
 
-    With `await_blocks`, the risk decoder must have relayed everything too. Raises ApiError if either does not catch up.
+    With `await_blocks`, also wait for the risk decoder, which tells the matchers about blocked accounts. Raises
+    ApiError if the ledger or the risk decoder does not catch up.
     """
     if not context.venue.processes_running("ledger"):
         raise ApiError("conflict", "this needs a ledger with its service, and the venue has none; nothing was changed")
@@ -252,7 +257,8 @@ def _reject_overdrafts(booked: BalancesByAccount, changes: _Changes) -> None:
     """Raise ApiError if the changes cause or deepen an overdraft. Funds that open orders reserve count as free."""
     listed = []
     for (name, asset), change in sorted(changes.items()):
-        if change < 0 and (balance := booked.get(name, {}).get(asset)):  # any trade leaves one in both assets
+        # a member that has traded has a balance in both assets
+        if change < 0 and (balance := booked.get(name, {}).get(asset)):
             free = Fraction(balance.available) + Fraction(balance.reserved) + Fraction(balance.credit_line)
             scale = len(balance.total.partition(".")[2])
             if (excess := int(-(free + change) * 10**scale)) > 0:
@@ -268,7 +274,10 @@ async def _read_booked(context: Context, peer: OperatorPeer, names: Collection[s
 
 
 async def _wait_for_ledger(peer: OperatorPeer) -> str:
-    """Wait until the ledger has booked every trade so far. Return a service that shows them, if the venue has any."""
+    """Wait until the ledger has booked every trade so far.
+
+    Return the name of a ledger service whose view includes those trades, or "" if the venue has no such service.
+    """
     waiting_for = ""
     try:
         async with asyncio.timeout(LEDGER_WAIT_S):
@@ -288,7 +297,10 @@ async def _wait_for_ledger(peer: OperatorPeer) -> str:
 
 
 async def _wait_for_output(peer: OperatorPeer, kind: str, partition: str, stream: str) -> End:
-    """Return the end of the clearing partition, once its `stream` has a decoder's output for the input so far."""
+    """Wait until a decoder's output for all its input so far is in `stream` of the clearing partition.
+
+    Return the end of the clearing partition at that time.
+    """
     emitted = (await _wait_for_decoder(peer, kind, partition)).emitted or 0
     async for _ in repeat_until_timeout():
         if (state := await peer.fetch_state(CLEARING, (stream,))).stream_ends.get(stream, 0) >= emitted:
@@ -314,7 +326,7 @@ async def _wait_for_decoder(peer: OperatorPeer, kind: str, partition: str) -> De
 async def _wait_for_any(
     peer: OperatorPeer, names: Iterable[str], kind: type[_Status], is_current: Callable[[_Status], object]
 ) -> _Status:
-    """Return the first current status. Each process is polled by itself, so that a stuck one delays nothing."""
+    """Return the first status that passes `is_current`. Processes are polled separately, in case one is stuck."""
     found: asyncio.Queue[_Status | Exception] = asyncio.Queue()
 
     async def poll(name: str) -> None:

@@ -127,16 +127,20 @@ class _PatchSession(ByCompId, frozen=True):
 
 @asynccontextmanager
 async def claim_venue(context: Context) -> AsyncIterator[OperatorPeer]:
-    """Become the venue's writer, and complete the plan of any earlier one."""
+    """Claim the plan log, and complete any plan that an earlier writer has left unfinished."""
     async with context.changing.take_turn(context.who), context.connect() as peer:
         await claim_log(context, peer)
         await context.writer.reconcile(peer)
-        peer.authority = Authority(context.authorize)  # any records so far were those of the earlier plan
+        # Check the token again before this request's first record. Any records so far belonged to the earlier plan.
+        peer.authority = Authority(context.authorize)
         yield peer
 
 
 async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
-    """Become the writer of the plan log. Check the token against it, because this process's tokens can be behind."""
+    """Claim the plan log, and return its state. Raise ApiError if that state does not allow the request's token.
+
+    The HTTP server has checked the token already, but its copy of the tokens can be out of date.
+    """
     state = await context.writer.claim(peer)
     author = Author.decode(context.who)
     if author.origin is not Origin.TOKEN:
@@ -151,7 +155,10 @@ async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
 
 
 async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> str:
-    """Commit and publish records, wait until the gateways have applied them, and name each partition's last one."""
+    """Commit and publish records, and wait until the gateways have applied them.
+
+    Return the position of the last record in each partition, as text.
+    """
     await context.writer.commit(peer, records)
     try:
         published = await context.writer.reconcile(peer)
@@ -200,9 +207,12 @@ async def carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: s
 async def _plan_confirmed(
     context: Context, planning: Awaitable[Plan], unconfirmed: Sequence[Problem] = (), may_narrow: bool = False
 ) -> Plan:
-    """Return a plan, unless it has effects that its request must confirm. An error names those too.
+    """Return the plan from `planning`. Raise ApiError if it has effects that the request has not confirmed.
 
-    With `may_narrow`, the plan's notes say what drop copies lose, because `confirm` may be meant for another key.
+    `unconfirmed` has the effects that the caller has found. If the plan is invalid, its error lists them too.
+
+    Taking reports away from a drop copy is another such effect, unless `may_narrow` is set. The plan's notes then still
+    say what is lost, because the operator may have meant `confirm` for something else.
     """
     try:
         plan = await planning
@@ -254,7 +264,7 @@ def _create_reader(context: Context) -> UpdateReader:
 def _read_entity(
     context: Context, model: type[_Table], body: _Body, reader: UpdateReader | None = None
 ) -> tuple[_Table, list[Problem]]:
-    """Return the entity of a PUT, and what it loosens without `confirm`. Raises InvalidKeysError."""
+    """Return the entity of a PUT, and the loosened risk controls that still need `confirm`. Raises InvalidKeysError."""
     reader = reader or _create_reader(context)
     entities = reader.read(model, [body.table])
     if reader.problems:
@@ -268,7 +278,8 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     if absent := [name for name in names if name not in body.table]:
         raise InvalidKeysError(not_allowed("replace", name, "keys of the body, separated by commas") for name in absent)
     kept = {name: value for name, value in msgspec.to_builtins(old).items() if name not in names}
-    # A patch names every key that it changes, so it omits no risk control. Its nulls must not become defaults.
+    # Ignore what the reader reports as loosened: a patch names every key that it changes, so nothing is loosened by
+    # omission. Pass the keys that a null has removed as None, or they would get the venue's defaults.
     removed = {name: None for name, key in list_keys(model).items() if key.default is None}
     patched = body._replace(table=removed | merge_patch(model, kept, body.table))
     entity, _ = _read_entity(context, model, patched)
@@ -276,7 +287,10 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
-    """Reject a PUT of a name that is taken, if it may only create. The two ways to say so differ only in the status."""
+    """Reject a PUT of a name that is taken, if the request may only create.
+
+    A request says so with `If-None-Match: *` or with `only_new`. The two differ only in the error that they get.
+    """
     if context.creates_only:
         raise ApiError("already_exists", f"{key}: {problem}")
     if only_new:
@@ -287,17 +301,18 @@ def _describe_upsert(context: Context, table: str, name: str, exists: bool, only
     """Return what a PUT does. Raise ApiError or InvalidKeysError if it may only create, and the entity exists."""
     if exists:
         remedy = {"token": ", or change it with a PUT", "account": ""}.get(table, f", or use `{table} change` (PATCH)")
-        if context.is_onboarding:  # it may change nothing
+        if context.is_onboarding:  # this role may not change an entity, so do not suggest it
             remedy = ""
         _reject_taken(context, only_new, f"{table}[{name}]", f"already exists; choose a new name{remedy}")
     return f"{name} changed" if exists else f"{name} added"
 
 
 async def _check_rewordings(context: Context, peer: OperatorPeer, given: Iterable[Instrument]) -> list[Problem]:
-    """Return a problem for each new wording of a contract that has positions or open orders, or may have.
+    """Return a problem for each new name or description of a contract that may have positions or open orders.
 
-    The matcher's log has both, so a ledger that is behind does not matter. A first order can still follow the check.
-    That is why the cancels and the news depend only on the change, and not on this answer.
+    The check replays the matcher, which knows both, so it does not matter if the ledger is behind. A first order can
+    still arrive just after the check. The check therefore decides only whether `confirm` is needed. The cancels and the
+    news follow from the change itself.
     """
     listed = context.writer.log.state.instruments
     pairs = [(listed[new.symbol].instrument, new) for new in given if new.symbol in listed]
@@ -358,7 +373,8 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
         old = find_instrument(context.writer.log.state, symbol)
         new = _merge_entity(context, old, request, parameters.replace)
         unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
-        # Beside other keys, an unchanged value may only have been copied from a GET.
+        # An unchanged `reference_price` resets the price band only if it is the patch's only key. Among other keys, it
+        # may just have been copied from a GET.
         is_only_price = body.keys() - {"symbol", "why", "confirm"} == {"reference_price"}
         if is_only_price and new.reference_ticks == old.reference_ticks:
             await _shift_reference_price(context, peer, old, request.why)
@@ -368,10 +384,11 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
 
 
 async def _shift_reference_price(context: Context, peer: OperatorPeer, instrument: Instrument, why: str) -> None:
-    """Move any `reference_price` by one tick, so that setting it again is a change. A matcher acts only on that.
+    """Move the instrument's `reference_price` by one tick, so that setting the old value again counts as a change.
 
-    This needs a plan of its own, because a partition gets only the outcome of a plan. Removing the price instead
-    could leave the instrument without a band until the next plan.
+    A matcher moves the price band only if the value changes. The shift needs a plan of its own, because a partition
+    gets only the net result of a plan. Removing the price, instead of shifting it, could leave the instrument without a
+    price band until the next plan.
     """
     if (ticks := instrument.reference_ticks) is None:
         return
@@ -408,9 +425,10 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
 
 
 async def _check_names(context: Context, given: Entities, only_new: bool, confirm: bool) -> list[Problem]:
-    """Return the names of new entities that still need `confirm`. Reject them if the request may only create.
+    """Return a problem for each name of a new entity that needs `confirm`.
 
-    Such a request cannot take over a ledger account even with `confirm`.
+    If the request may only create, raise an error instead. Such a request cannot take over an existing ledger account,
+    even with `confirm`.
     """
     creates_only, can_confirm = only_new or context.creates_only, not context.is_onboarding
     problems = [] if confirm else list(find_doubtful_names(context.writer.log.state, given, can_confirm))
@@ -559,7 +577,10 @@ async def _set_disabled(context: Context, record: SessionDisabled) -> Result:
 
 
 async def _publish_token_sessions(context: Context, plan: Plan) -> str:
-    """Publish any sessions of a committed plan. Return a warning if that fails, as `wait_for_tokens` does."""
+    """Publish the FIX sessions that a committed plan adds or removes for its tokens. Return a warning or "".
+
+    A failure is not raised, because an error would lose the secret of a new token.
+    """
     if any(isinstance(record, SessionSet | SessionRemoved) for record in plan.records):
         try:
             async with claim_venue(context) as peer:
@@ -599,7 +620,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
 
 
 async def add_known_token(context: Context, token: Token, secret: str, why: str) -> None:
-    """Create a token with a secret that the caller has chosen. No route does this, because it may be guessable."""
+    """Create a token with a secret that the caller has chosen. No route offers this: the secret may be guessable."""
     async with context.connect(COMMAND) as peer:
         await claim_log(context, peer)
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={token.name: hash_token(secret)})
@@ -636,13 +657,15 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
     Its orders stay, unless cancel on disconnect applies. The role onboarding may revoke only member tokens.
     The message names the tokens that this one has created or changed, which stay valid.
     """
-    async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
+    # Skip the `changing` queue, so that the revocation overtakes the token's own waiting requests.
+    async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
         if context.is_onboarding:
             onboarding.check_revocation(state, parameters.name)
         if parameters.name not in state.tokens:
             problem = f"no token {parameters.name}; allowed: {list_names(state.tokens)}"
-            # A thief may have revoked the stolen token, to keep those that it has made from being named.
+            # Warn of the descendants anyway. A thief may have revoked the stolen token, to hide the tokens created with
+            # it.
             raise UnknownNameError([problem, *_warn_of_descendants(context, parameters.name)])
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
         await context.writer.commit(peer, plan.records)
@@ -654,7 +677,7 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
 
 
 def _warn_of_descendants(context: Context, token: str) -> list[str]:
-    """Return the lines that name the tokens that a token has made. If it was stolen, they are the thief's."""
+    """Return the lines that warn of the tokens created or changed by `token`. If it was stolen, a thief has them."""
     if context.is_onboarding:
         return []
     log, lines = context.writer.log, []
@@ -672,7 +695,7 @@ def _warn_of_descendants(context: Context, token: str) -> list[str]:
 
 
 def _warn_of_results(state: VenueState, token: str) -> list[str]:
-    """Return the lines that name a token's unpaid results. If it was stolen, they are likely to be wrong."""
+    """Return the lines that warn of unpaid results announced by `token`. If it was stolen, they may well be wrong."""
     author = Author(Origin.TOKEN, token)
     payments = [describe_payment(it) for it in state.announced.values() if Author.decode(it.who) == author]
     warning = "WARNING: the results that it has announced stand; `instrument withdraw-result` takes one back"
@@ -708,7 +731,8 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         plan = await _plan_apply(context, peer, body, wanted, reader)
         unpruned = _explain_unpruned(list_absent(state, given), plan) if body.prune else []
         location = "" if body.dry_run else await publish_plan(context, peer, plan.records)
-    # The peer is closed first, because other changes and an operator's cancel wait for its streams.
+    # Count only after the peer is closed. The replay is slow, and other changes and cancels wait for the peer's
+    # streams.
     counts = await _count_resting(context, plan) if body.dry_run else {}
     notes += (
         f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
@@ -724,7 +748,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
 
 
 async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted: Wanted, reader: UpdateReader) -> Plan:
-    """Return the plan of an apply, unless it has effects that the request has excluded or must confirm."""
+    """Return the plan of an apply. Raise an error if it needs `confirm`, or changes something despite `only_new`."""
     unconfirmed: list[Problem] = []
     if not body.confirm:
         unconfirmed += reader.loosened + reader.loosened_by_value
@@ -742,7 +766,10 @@ async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted:
 
 
 async def _find_hashes(context: Context, passwords: Mapping[str, object]) -> dict[str, str]:
-    """Hash passwords by session. One that its session has had gets the same hash again, and so changes nothing."""
+    """Return the hash of each password, by session.
+
+    A password that the session has had before gets its earlier hash again, so that applying it changes nothing.
+    """
     state = await context.read_state()
     hashes = {}
     for comp_id, password in passwords.items():
@@ -809,7 +836,7 @@ def _explain_unpruned(absent: Iterable[str], plan: Plan) -> list[str]:
 
 
 def _route_upsert(path: str, handler: Callable[..., Any], role: TokenRole, model: type[Table], *more: str) -> Route:
-    """Return the route of a PUT, whose body has the keys of `model` that are not in the path, and the request's."""
+    """Return the route of a PUT. Its body has the keys of `model` that are not in the path, and options like `why`."""
     fields: list[Any] = [
         (each.name, each.type) if each.required else (each.name, each.type, list_keys(model)[each.name].default)
         for each in msgspec.structs.fields(model)

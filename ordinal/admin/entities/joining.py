@@ -1,9 +1,10 @@
-"""Joining with a code: the operator's routes, and the plan that admits those who wait.
+"""Lets people join the venue with a code: the operator's routes, and the plan that admits the applicants.
 
 Docstrings of handlers appear in the OpenAPI document. The errors of a join are sentences for the person who joins.
 
-The code is stored in plain text, because a hash of so few characters would be reversed in seconds. Joins are limited by
-their number and not by their rate, which would only let someone at a class's address keep the others out.
+The code is stored in plain text, because a hash of so few characters would be reversed in seconds. The number of joins
+is limited, but their rate is not. A whole class often shares one address, so with a rate limit, one person could lock
+the others out.
 """
 
 import hmac
@@ -47,15 +48,15 @@ from ordinal.http.routes import Route
 log = logger()
 
 JOINING = Origin.JOINING.value
-"""The `who` of the records of a join. Their `why` names the operator who has opened joining."""
+"""The author (`who`) of a join's records. Their `why` names the operator who has opened joining."""
 WRONG_CODE = "This code is wrong. Check it and try again."
 
 _ALPHABET = "ABCDEFGHJKMNPQRSTUVWXYZ23456789"
-"""Without the characters that are easily misread."""
+"""The characters of a generated code. Those that are easily misread, such as O and 0, are left out."""
 _RANDOM_CHARACTERS = 8
 _CODE = re.compile("[A-Z0-9]{6,32}")
 _PLACEHOLDER = "joining"
-"""The name under which the keys for new participants are checked and stored."""
+"""The name of the template participant, which holds the settings that each new participant gets."""
 _OWN_KEYS = ("name", "display_name")
 
 
@@ -86,7 +87,7 @@ def check_code(state: VenueState, code: str) -> JoiningOpened:
     """Return the terms of joining. Raise ApiError unless it is open with this code."""
     if state.joining is None:
         raise ApiError("forbidden", "Joining is closed. Ask the organizer to open it.")
-    if state.safe_mode is not None:  # it may have begun while the join waited
+    if state.safe_mode is not None:  # safe mode may have begun while the join waited
         raise ApiError("safe_mode", "The venue is in safe mode. Try again when the organizer has ended that.")
     if not hmac.compare_digest(code.encode(), state.joining.join_code.encode()):
         raise ApiError("unauthorized", WRONG_CODE)
@@ -109,9 +110,10 @@ class Places:
             raise ApiError("conflict", "This name is taken, or looks like one that is. Add an initial or a number.")
 
     def take(self, name: str) -> str:
-        """Take a place, and return the name for its participant and its token. Raises ApiError.
+        """Take a place for the display name `name`, and return a name for the new participant and its token.
 
-        That name is random, so that nobody can prepare a ledger account or a display name that it would meet.
+        The returned name is random, so that nobody can create a ledger account or a display name in advance to collide
+        with it. Raises ApiError.
         """
         self.check(name)
         participant = ""
@@ -123,9 +125,10 @@ class Places:
 
 
 async def admit(context: Context, applicants: Sequence[Applicant]) -> list[str | ApiError]:
-    """Add a participant and a token for each applicant in one plan. Return each one's participant, or why it has none.
+    """Add a participant and a token for each applicant, all in one plan.
 
-    Raises CommandError, LogError or InvalidKeysError if the plan fails as a whole.
+    Return, for each applicant, the participant's name or the error that has refused it. Raises CommandError, LogError
+    or InvalidKeysError if the plan fails as a whole.
     """
     async with claim_venue(context) as peer:
         state = context.writer.log.state
@@ -145,7 +148,7 @@ async def admit(context: Context, applicants: Sequence[Applicant]) -> list[str |
         try:
             await publish_plan(context, peer, ())
             await wait_for_tokens(peer, context.writer.log.end)
-        except (CommandError, ConnectionError, TimeoutError) as error:  # an error would lose the tokens
+        except (CommandError, ConnectionError, TimeoutError) as error:  # the joins are committed, so they must succeed
             log.warning("joins not yet in effect everywhere", reason=reason_of(error))
     return outcomes
 
@@ -163,7 +166,8 @@ def find_earlier_join(state: VenueState, token_hash: str) -> str | None:
 async def _plan_joins(context: Context, admitted: dict[str, Applicant]) -> list[RefdataRecord]:
     state = context.writer.log.state
     assert state.joining is not None
-    # The keys are read again, because a start may since have changed the venue's defaults for participants.
+    # Read the template again, because a start may have changed the venue's defaults for participants since it was
+    # stored.
     keys, reader = msgspec.to_builtins(state.joining.participant), UpdateReader(state, context.venue.facts)
     tables = (keys | {"name": name, "display_name": it.name} for name, it in admitted.items())
     participants = reader.read(Participant, tables)
@@ -178,11 +182,11 @@ async def _plan_joins(context: Context, admitted: dict[str, Applicant]) -> list[
 
 
 def _read_keys(context: Context, body: OpenJoining) -> Participant:
-    """Return the keys for new participants. Raises InvalidKeysError, or ApiError if they need `confirm`."""
+    """Return the template for new participants. Raises InvalidKeysError, or ApiError if it needs `confirm`."""
     state, facts = context.writer.log.state, context.venue.facts
     if own := [key for key in _OWN_KEYS if key in body.participant]:
         raise InvalidKeysError(Problem(f"participant.{key}", "is set by each join; omit it") for key in own)
-    # Whoever has the code could otherwise trade without limit.
+    # Turn the credit check on by default. Otherwise anyone who has the code could trade without limit.
     default: Keys = {"credit_check": True} if facts.has_ledger and facts.supports_credit else {}
     reader, old = UpdateReader(state, facts), None if state.joining is None else state.joining.participant
     new = reader.read_one(Participant, "participant", old, default | body.participant | {"name": _PLACEHOLDER})
@@ -245,7 +249,8 @@ async def get_joining(context: Context, parameters: Request) -> Joining:
 
 
 JOINING_ROUTES = (
-    # The code would outlast the revocation of a stolen token.
+    # Not served in safe mode: a restored, stolen token could read the code, which would still work after the token is
+    # revoked.
     Route("GET", f"{PREFIX}/joining", get_joining, "administrator", in_safe_mode=False),
     Route("POST", f"{PREFIX}/joining/open", open_joining, "administrator"),
     Route("POST", f"{PREFIX}/joining/close", close_joining, "administrator", in_safe_mode=True),

@@ -1,8 +1,10 @@
 """Finds the reports that a change takes away from a drop copy.
 
-Such a change is easy to make by mistake, because naming anything in a scope replaces its default. The member cannot
-notice it: the feed stays alive, and its heartbeats count only what is in scope. The check compares what each drop copy
-covers before and after a plan, so it does not depend on the request that led to the plan.
+Such a change is easy to make by mistake. By default, a drop copy covers its whole participant, and naming one account
+or session in its scope replaces that default. The member cannot notice the loss: the feed stays alive, and its
+heartbeats count only the reports that are in scope.
+
+The check compares what each drop copy covers before and after a plan, so it works for any kind of request.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +22,8 @@ def find_narrowed(state: VenueState, records: Sequence[RefdataRecord]) -> Iterat
     """Yield a problem for each drop copy that gets fewer reports after a plan's records. It names what is dropped."""
     changed = {it.session.comp_id: it for it in records if isinstance(it, SessionSet)}
     removed = {it.session for it in records if isinstance(it, SessionRemoved)}
-    # A session that is added again is compared with its last settings, so that two steps cannot avoid the check.
+    # Compare a re-added session with its settings before the removal. Otherwise, removing a session and adding it again
+    # would bypass the check.
     updates = [(old, it.session) for name, it in changed.items() if (old := state.last_sessions.get(name))]
     if not updates and not removed:
         return

@@ -1,11 +1,11 @@
-"""Limits the role `onboarding`, whose token is on a sign-up page and so is the likeliest to be stolen.
+"""Limits the role `onboarding`. A sign-up page uses such a token, so it is the likeliest to be stolen.
 
-A thief must not be able to create money or credit, nor to get at money that a member has. So the role adds only members
-that can do nothing until they are funded, and gives only such a member its first token. A second one would reach the
-deposit that the member makes later. Each check names what is allowed, so that a key that is added later is forbidden
-until it is listed here.
+A thief must not be able to create money or credit, or to reach a member's money. So the role may add only members that
+can do nothing until they are funded. It may give such a member only its first token, because a thief could use a second
+token to reach the member's later deposits.
 
-The role has no right to read, so the errors do not list the venue's participants or tokens.
+The checks are allowlists, so any key that a later release adds is forbidden until it is listed here. The role may not
+read anything, so the errors do not list the venue's participants or tokens.
 """
 
 from collections.abc import Iterator
@@ -36,9 +36,10 @@ def _forbid(key: str, action: str) -> ApiError:
 
 
 async def prepare_participant(context: Context, table: Keys, is_confirmed: bool) -> Keys:
-    """Return the table of a sign-up, with its credit check. Raise ApiError if the name is that of a ledger account.
+    """Return a new participant's table, with `credit_check` on by default.
 
-    This waits for the ledger, so call it before the claim.
+    Raises ApiError if the request uses `confirm`, or if the participant would take over an existing ledger account.
+    This waits for the ledger, so call it before claiming the plan log.
     """
     name = read_table(Participant, {"name": table["name"]}).name
     if is_confirmed:
@@ -70,10 +71,11 @@ def _list_privileges(participant: Participant) -> Iterator[str]:
 
 
 async def check_never_funded(context: Context, table: Keys) -> None:
-    """Raise ApiError if the participant in a token's table has ever held anything, or if that cannot be known.
+    """Raise ApiError if the participant in a token's table has ever held funds, or if that cannot be known.
 
-    This waits for the ledger, so call it before the claim. A deposit may follow before the token is stored. That is the
-    same as a deposit just after the response, which no check could prevent.
+    This waits for the ledger, so call it before claiming the plan log. A deposit can still arrive between this check
+    and the creation of the token. That is no worse than a deposit just after the response, which no check could
+    prevent.
     """
     name = table.get("participant")
     if not isinstance(name, str):  # `check_token` rejects it
@@ -86,7 +88,7 @@ async def check_never_funded(context: Context, table: Keys) -> None:
 
 
 def check_token(state: VenueState, new: Token, who: str) -> None:
-    """Raise ApiError unless a token is unchanged, or the first access of a member that `who` has added."""
+    """Raise ApiError unless a token is unchanged, or is the first credential of a member that `who` has added."""
     key = f"token[{new.name}]"
     if new.participant is None:
         raise _forbid(key, "create a token without a participant")

@@ -1,9 +1,10 @@
-"""The keys of entities that are risk controls, and when a change loosens one.
+"""Defines which keys of entities are risk controls, and when a change loosens one.
 
-The comparison takes an entity before and after a change, so it does not depend on the request. An apply must confirm
-every loosening, because its file can be older than a command. A PUT must confirm only the keys that it omits.
+An entity is compared before and after a change, so the check works for any kind of request. An apply needs `confirm`
+for every loosening, because its file may be stale and undo a later command. A PUT needs `confirm` only if it loosens a
+control by omitting the key.
 
-A test fails for a key of an entity that is neither in CONTROLS nor in the test's list of the keys that limit nothing.
+A test makes sure that no key is forgotten: each must be in CONTROLS, or in the test's list of keys that limit nothing.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -41,14 +42,17 @@ def _is_set(old: bool, new: bool) -> bool:
 
 
 def _is_raised(old: str | int | None, new: str | int | None) -> bool:
-    """For a maximum, which None or the number 0 turns off. A percentage and a distance cannot be compared."""
+    """Return whether a maximum is raised or turned off. None and the number 0 mean off.
+
+    A percentage cannot be compared with a price distance, so a change between the two counts as raised.
+    """
     if not old or not new or str(old).endswith("%") != str(new).endswith("%"):
         return bool(old)
     return Fraction(str(new).rstrip("%")) > Fraction(str(old).rstrip("%"))
 
 
 def _is_lowered(old: str | int | None, new: str | int | None) -> bool:
-    """For a minimum or a fee. A rebate that ends is not lower."""
+    """Return whether a minimum or a fee is lowered. None counts as 0, so ending a rebate does not lower a fee."""
     return Fraction(new or 0) < Fraction(old or 0)
 
 
@@ -63,12 +67,15 @@ def _is_later(old: str | None, new: str | None) -> bool:
 
 
 def _allows_more(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
-    """For a list of what is allowed, which allows everything if it is empty or None."""
+    """Return whether an allowlist allows anything new. An empty or missing list allows everything."""
     return bool(old) and not (new and set(new) <= set(old))
 
 
 def _is_widened_or_removed(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
-    """For a drop copy's scope. It would see the trades of others, or its own participant's in their place."""
+    """Return whether a drop copy's scope list gains a name or is emptied.
+
+    A new name shows it other trades. An empty list can bring back the default scope, its whole participant.
+    """
     return not new or not set(new) <= set(old)
 
 
@@ -114,9 +121,10 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "disconnect_grace_s": lambda old, new: new > old,
         "cancel_good_till_cancel": _is_removed,
         "cancel_on_logout": _is_removed,
-        "mass_cancel": lambda old, new: new == "session",  # it would leave the orders of the member's other sessions
+        # A mass cancel with the scope `session` leaves the orders of the member's other sessions in the book.
+        "mass_cancel": lambda old, new: new == "session",
         "throttle": _is_removed,
-        "default_account": _is_removed,  # a drop copy of that account would miss the orders
+        "default_account": _is_removed,  # without it, the account's drop copy misses orders that lack Account(1)
         "stale_after_s": _is_raised,
         "self_trade_prevention": _is_removed,
         "scope_participants": _is_widened_or_removed,
@@ -132,7 +140,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
     },
     Token: {
         "accounts": _allows_more,
-        "shared_references": _is_removed,  # a retry of an operation that another token has submitted would pay twice
+        "shared_references": _is_removed,  # Without it, a retry of another token's operation would be paid twice.
     },
     Calendar: {"day_end": _is_removed, "time_zone": lambda old, new: True, "schedule": _is_removed},
     TradingHours: {
@@ -145,11 +153,14 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
     },
 }
 OWN_TERMS = ("max_open_orders", "credit_lines", "maker_fees", "taker_fees")
-"""The controls of a participant that depend on the venue's settings, or are compared entry by entry."""
+"""The risk controls of a participant that `_compare_own_terms` compares, because CONTROLS cannot express them.
+
+They depend on the venue's settings, or are maps that are compared entry by entry.
+"""
 
 
 class Loosening(NamedTuple):
-    """A control's old and new value. `path` is its key, and then any key within that table or map."""
+    """A loosened control's old and new value. `path` is its key, followed by the inner key for a table or map."""
 
     path: tuple[str, ...]
     before: object
@@ -172,7 +183,7 @@ def find_loosened(old: Table, new: Table, state: VenueState) -> Iterator[Looseni
 
 
 def _is_unused(old: Table, name: str) -> bool:
-    """Return whether a key has limited nothing, because the control that it belongs to was off."""
+    """Return whether the key `name` had no effect in `old`, because the feature that it belongs to was off."""
     if isinstance(old, Calendar):
         return old.schedule is None and old.day_end is None
     if isinstance(old, Session):
@@ -196,7 +207,7 @@ def _compare_own_terms(name: str, old: Any, new: Any, state: VenueState) -> Iter
 
 
 def _find_rate(name: str, rates: Mapping[str, str], symbol: str, state: VenueState) -> int:
-    """Return the rate that a participant pays in an instrument if its table `name` has `rates`."""
+    """Return a participant's fee rate in an instrument. `rates` is its `maker_fees` or `taker_fees`, as `name` says."""
     if (own := rates.get(symbol, rates.get(ALL_SYMBOLS))) is not None:
         return parse_rate(own)
     maker, taker = state.last_settings[symbol].fee_rates if symbol in state.last_settings else (0, 0)

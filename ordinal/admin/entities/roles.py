@@ -1,6 +1,7 @@
-"""Says when a listing or a result needs an administrator (decision 251). For other commands, the route decides.
+"""Decides when listing an instrument or giving a result needs an administrator (decision 251).
 
-A market operator stops things and runs the day. Moving members' money or undoing a protection needs an administrator.
+A market operator may stop things, and runs the trading day. Moving members' money or undoing a protection needs an
+administrator. For all other commands, the route alone sets the required role.
 """
 
 from msgspec import structs
@@ -15,9 +16,10 @@ from ordinal.config.instrument_defaults import select_defaults
 
 
 def find_listing_privilege(state: VenueState, new: Instrument) -> str | None:
-    """Return what only an administrator may do in a listing, or None. Repeating a listing changes nothing.
+    """Return why only an administrator may list this instrument, or None if a market operator may.
 
-    A new symbol must not be a way around the terms of another instrument, or around the venue's defaults.
+    A market operator may repeat a listing unchanged, or list a new symbol. But a new symbol must not be a way around
+    the terms of another instrument, or around the venue's defaults.
     """
     key, assets = f"instrument[{new.symbol}]", {new.base_asset, new.quote_asset}
     if (old := state.last_settings.get(new.symbol)) is not None:
@@ -35,9 +37,11 @@ def _reset_terms(new: Instrument, defaults: InstrumentDefaults) -> Instrument:
     bare = structs.replace(new, **dict.fromkeys(list_keys(InstrumentDefaults)))
     terms = select_defaults(defaults, bare, None)
     if new.min_settlement_delay_s and not defaults.min_settlement_delay_s:
-        terms["min_settlement_delay_s"] = RECOVERY_S  # any minimum, however short, would let it give the result
+        # A market operator may give the result of any contract that has a minimum delay, so it must not choose a short
+        # one.
+        terms["min_settlement_delay_s"] = RECOVERY_S
     if not defaults.maker_fee and not defaults.taker_fee:
-        terms["fee_basis"] = new.fee_basis  # there is no fee that it could lower
+        terms["fee_basis"] = new.fee_basis  # without default fees, `fee_basis` has nothing to lower
     return structs.replace(bare, **terms)
 
 

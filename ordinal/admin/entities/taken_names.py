@@ -24,7 +24,10 @@ async def find_takeovers(context: Context, participants: Iterable[Participant], 
 
 
 def find_doubtful_names(state: VenueState, given: Entities, can_confirm: bool) -> Iterator[Problem]:
-    """Yield a problem for each new participant that differs from another only in case, and each reused CompID."""
+    """Yield a problem for each new name that may be a mistake.
+
+    That is a participant that differs from another only in case, or a CompID that another participant has had.
+    """
     remedy = _CONFIRM if can_confirm else "choose a new name"
     spellings = {name.casefold(): name for name in state.participants}
     for name in (each.name for each in given.participants if each.name not in state.participants):
@@ -64,7 +67,10 @@ def find_alterations(plan: Plan) -> Iterator[Problem]:
 
 
 def find_replaced_passwords(state: VenueState, wanted: Wanted) -> Iterator[Problem]:
-    """Yield a problem for each session that gets a new password while members are added. It may be a taken CompID."""
+    """Yield a problem for each existing session that gets a new password in a request that also adds members.
+
+    The row was probably meant for a new member, whose CompID happens to be taken.
+    """
     given = wanted.entities
     adds_participants = any(each.name not in state.participants for each in given.participants)
     if adds_participants or any(each.comp_id not in state.sessions for each in given.sessions):

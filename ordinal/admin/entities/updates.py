@@ -1,7 +1,7 @@
-"""Reads the tables of a request against the venue's state: as replacements, or as merge patches.
+"""Turns the tables of a request into entities. A table replaces an entity, or is a merge patch of it.
 
 A patch is merged while the plan log is claimed, so that concurrent changes cannot overwrite each other. Replacements
-remain because a config file must be able to remove a key, and TOML has no null.
+are needed too, because a config file must be able to remove a key, and TOML has no null.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -41,12 +41,15 @@ def find_entity(state: VenueState, model: type[Table], name: object) -> Table | 
 
 
 class UpdateReader:
-    """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
+    """Turns tables into entities. Use it while holding the claim of the plan log, so that no other change intervenes.
 
-    `problems` collects what is invalid. `loosened` has the risk controls that the tables loosen by omitting a key, and
-    `loosened_by_value` those that they loosen with a stated value.
-    `dropped_lines` has the assets of the credit lines that checked participants lose by omission, by participant.
-    `notes` tell which defaults new instruments have got.
+    While it reads, it collects:
+
+    - `problems`: the invalid keys.
+    - `loosened`: the risk controls that the tables loosen by omitting a key.
+    - `loosened_by_value`: the risk controls that they loosen with an explicit value.
+    - `dropped_lines`: for each credit-checked participant, the assets whose credit lines it loses by omission.
+    - `notes`: messages that tell which defaults new instruments have received.
     """
 
     def __init__(self, state: VenueState, facts: VenueFacts) -> None:
@@ -122,7 +125,8 @@ class UpdateReader:
                 change = f"would loosen it from {format_setting(before)} to {format_setting(after)}"
                 if _is_stated(stated, path):
                     self.loosened_by_value.append(Problem(name, f"this {change}; {_VALUE_REMEDY}", is_conflict=True))
-                elif all(it.key != name for it in self.loosened[first:]):  # else the venue's default has replaced it
+                # `_add_defaults` has already reported the keys that the venue's default replaces.
+                elif all(it.key != name for it in self.loosened[first:]):
                     self.loosened.append(Problem(name, f"omitted, which {change}; {_REMEDY}", is_conflict=True))
             if isinstance(old, Participant) and isinstance(new, Participant) and stated.get("credit_lines") != {}:
                 dropped = [asset for asset in old.credit_lines if asset not in new.credit_lines]
@@ -138,13 +142,13 @@ class UpdateReader:
 
 
 def _omit_nulls(patch: Mapping[str, Any]) -> Keys:
-    """Return the keys that a patch gives a value. A null comes from an empty cell, which may be an oversight."""
+    """Return a patch without its nulls. A null comes from an empty CSV cell, and so may be an oversight."""
     given = {key: value for key, value in patch.items() if value is not None}
     return given | ({"schedule": _omit_nulls(given["schedule"])} if "schedule" in given else {})
 
 
 def _is_stated(table: Keys, path: tuple[str, ...]) -> bool:
-    """Return whether a table gives a value for a key, or for a key within it. An empty map states all its entries."""
+    """Return whether a table explicitly sets the key at `path`. An empty map counts as setting all its entries."""
     name, *inner = path
     if name not in table or not inner:
         return name in table

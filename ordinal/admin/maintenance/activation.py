@@ -1,8 +1,9 @@
-"""Decoder version activation.
+"""Activates a new version of a decoder.
 
-Before a version produces output, the command partition records the input position at which it takes over. This is the
-previous version's last checkpoint, if nothing was published after it. Otherwise (the replicas were killed) the new
-version must first reproduce the output published since that checkpoint.
+Before a version produces output, a record in the command partition states the input position at which it takes over.
+Normally that is the position of the previous version's last checkpoint. But if the replicas were killed, they may have
+published output after that checkpoint. The new version must then reproduce this output exactly, and takes over after
+it.
 """
 
 import asyncio
@@ -47,7 +48,7 @@ from ordinal.history.venue_log import fetch_partitions, level_end, observer_conf
 log = logger()
 
 _CHECKED_POSITIONS = End(1_000_000)
-"""Retention removes the oldest records first, so checking the start of a long partition is enough."""
+"""How many of a partition's first positions `check_input_retained` checks. Retention removes the oldest first."""
 
 
 class ReplicaPair(NamedTuple):
@@ -80,8 +81,8 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
             active = decisions_about(*pair, decision_records).version
             if active != pair.installed_version(venue) and (active is None or not only_new):
                 replicas = await _fetch_replicas(venue, peer.statuses, pair, needs_all_nodes=active is not None)
-                # Only a replica of another version is an obstacle. One that has the installed version, such as a
-                # container that has just started, publishes nothing until that version is active.
+                # Only a running replica of another version prevents the activation. A replica with the installed
+                # version, as in a container that has just started, publishes nothing until that version is active.
                 running = [
                     role
                     for role, replica in replicas.items()
@@ -108,7 +109,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
 
 
 def list_activations(venue: Venue, history: History) -> list[DecoderActivated]:
-    """Return the records that replace each earlier version in the history of a stopped venue by the installed one.
+    """Return the records that activate the installed decoder versions in a stopped venue that has other versions.
 
     Raises CheckFailedError if a version cannot take over.
     """
@@ -124,7 +125,7 @@ def list_activations(venue: Venue, history: History) -> list[DecoderActivated]:
 async def _fetch_replicas(
     venue: Venue, client: StatusClient, pair: ReplicaPair, needs_all_nodes: bool, lost_node: str | None = None
 ) -> dict[str, RunningReplica | None]:
-    """Like `fetch_replica_status`, but the error for a silent node also says how to activate without it."""
+    """Call `fetch_replica_status`. If a node does not respond, add to the error how to activate without that node."""
     try:
         return await fetch_replica_status(venue, client, *pair, needs_all_nodes, lost_node)
     except SilentNodeError as error:
@@ -193,12 +194,15 @@ async def activate(
 ) -> str:
     """Switch a running pair to the installed version at a single position, and return a summary.
 
-    Each replica first writes a checkpoint and exits. The new version is activated once all have exited; if that fails,
+    Each replica first writes a checkpoint and exits. The new version is activated once all have exited. If that fails,
     the previous version resumes. Pairs that share a process with `pair` are switched too, because a process runs one
-    installation. Raises UsageError or UnreachableError before anything is published, and CheckFailedError afterwards.
+    installation.
 
-    The replicas on `lost_node` count as killed. Only the operator can tell such a node from one that is cut off, whose
-    replicas could publish more output of the previous version when it returns, before they read that it has ended.
+    The replicas on `lost_node` count as killed. Only the operator can know that a node is off, and not just cut off.
+    Replicas that were cut off could publish more of the previous version's output when they reconnect, before they read
+    the activation.
+
+    Raises UsageError or UnreachableError before anything is published, and CheckFailedError afterwards.
     """
     venue, data_dir = peer.venue, peer.data_dir
     pairs = _affected_pairs(venue, pair, version)

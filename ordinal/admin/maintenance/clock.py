@@ -28,7 +28,10 @@ log = logger()
 
 _BY_CONFIG = Attribution(Origin.CONFIG.value, "venue.accept_clock is set")
 _NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
-"""Gateways learn venue time from clock ticks, and may reject orders until the next one has reached them."""
+"""How long `accept_clock` waits for the next clock tick.
+
+Gateways learn venue time from clock ticks, and may reject orders until that tick has reached them.
+"""
 
 
 async def accept_clock(
@@ -46,7 +49,7 @@ async def accept_clock(
     async with operator_peer(venue, data_dir, authorize=authorize) as peer:
         for partition in venue.partitions:
             await peer.open(partition, venue_time.STREAM)
-        # Read again: another operator may have held the streams for the same command.
+        # Read the clocks again. Another operator may have accepted the clock while this command waited for the streams.
         for partition, clock in (await _fetch_clocks(venue, data_dir)).items():
             payload = encode_checked(ClockAccepted(clock.time, attribution.who, attribution.why))
             confirmation = await peer.publish(partition, venue_time.STREAM, [payload], repeatable=True)
@@ -56,10 +59,10 @@ async def accept_clock(
 
 
 async def check_clock(venue: Venue, data_dir: Path) -> VenueClock | None:
-    """Return the clock of a partition that disagrees with the system clock, if that needs the operator.
+    """Return the clock of a partition whose venue time disagrees with the system clock, or None if all agree.
 
-    With `venue.accept_clock`, accept the system clock instead. A failure is only logged, because the monitors keep
-    checking.
+    With `venue.accept_clock`, accept the system clock instead, and return None. A failure is only logged, because the
+    monitors keep checking.
     """
     try:
         clock = await _fetch_worst_clock(venue, data_dir)
@@ -75,7 +78,10 @@ async def check_clock(venue: Venue, data_dir: Path) -> VenueClock | None:
 
 
 async def follow_clock(venue: Venue, data_dir: Path, list_checks: Callable[[], Sequence[Check]]) -> None:
-    """Accept each step of the system clock, as after a laptop's sleep, for a venue with that setting. Never returns."""
+    """Accept every step of the system clock, such as after a laptop's sleep. Never returns.
+
+    This is for a venue that sets `venue.accept_clock`.
+    """
     while True:
         await asyncio.sleep(INTERVAL_S)
         if any(check.name == CLOCK_CHECK for check in list_checks()):
@@ -83,12 +89,15 @@ async def follow_clock(venue: Venue, data_dir: Path, list_checks: Callable[[], S
 
 
 async def fetch_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
-    """Return a time that venue time has reached. Raises UnreachableError if the venue is not running."""
+    """Return the latest venue time that a partition reports. Raises UnreachableError if the venue is not running."""
     return max(clock.time for clock in (await _fetch_clocks(venue, data_dir)).values())
 
 
 async def estimate_venue_time(venue: Venue, data_dir: Path) -> UtcNs:
-    """Return the time that a record would get now. A cluster reports only the time of its latest record."""
+    """Return the sequencing time that a record would get now.
+
+    A cluster reports only the time of its latest record. So the system clock is used, if it is only a little ahead.
+    """
     reached, reading = await fetch_venue_time(venue, data_dir), time.time_ns()
     return reading if 0 <= reading - reached <= MAX_CLOCK_STEP_NS else reached
 

@@ -1,6 +1,6 @@
-"""`ordinal admin fill-disk`, and what the other commands that repair a venue check of its second disks.
+"""`ordinal admin fill-disk`, and the checks of second disks that other repair commands need.
 
-`fill-disk` lets a venue copy its log to a new disk, but never begin an empty log.
+`fill-disk` lets a venue copy its log to a new disk. It never lets the venue begin an empty log.
 """
 
 import os
@@ -49,7 +49,8 @@ def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[
     for committer, directory in copies:
         original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
         if has_log(directory) and not has_data(data_dir, original):
-            # Pending kill switches are lost with that disk, and so is the proof that this copy is the latest.
+            # The first disk is lost, so request safe mode. Any pending kill switches were on that disk, and nothing
+            # proves that the second disk has the latest records.
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             note_log_has_existed(data_dir, original)
             lines.append(f"{original}: the next start recovers the log from {directory}")

@@ -51,11 +51,13 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
         raise UsageError(str(error)) from error
     intact = [directory for directory in directories if directory not in lost]
     if lost and intact:
-        # The derived records would keep their stream positions, so new reports could not be published there.
+        # Refuse a partial loss. The intact log has records that were derived from the lost one, such as reports. They
+        # occupy the stream positions that new reports would need.
         problem = f"{_name_logs(lost)}: lost, but {_name_logs(intact)} has records derived from it"
         raise UsageError(f"{problem}; restore a backup, or move every log away")
     without_log = find_second_logs(venue, data_dir).without_log
-    save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))  # first, so that no loss is without it
+    # Request safe mode first, so that a crash cannot leave an accepted loss without it.
+    save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
     save_accepted_losses(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
     outcome = f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
     remedy = (
@@ -65,7 +67,7 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
 
 
 def _may_have_run(data_dir: Path) -> bool:
-    """Return whether a directory may be the venue's. An empty one is taken for the replacement of its disk."""
+    """Return whether a venue may have run in a directory. An empty directory counts: it may be a replacement disk."""
     if run_dir(data_dir).is_dir() or has_data(data_dir, data_dir):
         return True
     return data_dir.is_dir() and all(entry.name == "lost+found" for entry in data_dir.iterdir())

@@ -1,8 +1,8 @@
 """`ordinal admin CONFIG quarantine`: make a decoder reject a poison record without processing it.
 
 A record can be quarantined only while no output of it, or of a later record, has been published. After that, a
-quarantine would change history. So every replica must be paused before the record. One that has crashed is, and one
-that is still applying the record is interrupted first (decision 258).
+quarantine would change history. So every replica must be paused before the record. A replica that has crashed on the
+record is paused already. A replica that is still applying the record is interrupted first (decision 258).
 """
 
 import asyncio
@@ -45,9 +45,9 @@ class QuarantineTarget(NamedTuple):
 
 
 async def interrupt_replicas(venue: Venue, client: StatusClient, target: QuarantineTarget) -> None:
-    """Pause the replicas before the target, if any is in the middle of it.
+    """Interrupt any replica that is applying the target record, so that it pauses before that record.
 
-    Raises UsageError instead if another has finished the record, because it then cannot be quarantined.
+    Raises UsageError instead if another replica has finished the record, which then cannot be quarantined.
     """
     was_interrupted = False
     async for _ in repeat_until_timeout():
@@ -67,7 +67,7 @@ async def interrupt_replicas(venue: Venue, client: StatusClient, target: Quarant
             raise _usage_error(target, f"replica {passed[0].tag} has already applied it")
         await asyncio.gather(*(client.fetch_record(name, interrupt=record) for name, record in busy.items()))
         was_interrupted = True
-        # A replica that is behind may get the record only now.
+        # Keep polling until all replicas are paused, because a replica that was behind may reach the record only now.
         is_busy = busy or any(result.record for result in others.latest.values())
         if not is_busy and all(replica.stopped for replica in replicas):
             break
@@ -94,8 +94,8 @@ async def quarantine(
 ) -> str:
     """Publish the quarantine, wait until every running replica has passed the position, and return a summary.
 
-    The participants whose credit the record concerns are suspended first. Raises UsageError if the position cannot be
-    quarantined, and CheckFailedError if a replica does not resume.
+    If the record affects the credit of participants, their budgets are suspended first. Raises UsageError if the
+    position cannot be quarantined, and CheckFailedError if a replica does not resume.
     """
     venue, data_dir = peer.venue, peer.data_dir
     record = await _record_at(venue, data_dir, queries, target)
@@ -111,7 +111,7 @@ async def quarantine(
         raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
     if affected := list_affected(state, target.kind, record):
         await suspend_budgets(peer, affected, Attribution(who, why))
-    # Again, because the query may have outlasted the pause of an interrupted replica.
+    # Interrupt again. An interrupted replica pauses only for a while, and may have retried the record during the query.
     await interrupt_replicas(venue, peer.statuses, target)
     running = await _check_replicas_paused(venue, peer.statuses, target)
     payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
@@ -148,7 +148,8 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
     No replica may be past the position, or reach it without having read the quarantine.
     """
     replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
-    # A replica that has crashed shows that one on a lost node cannot pass either. An interrupted one does not.
+    # If a replica has crashed on the record, a replica on an unreachable node would crash too, and can be ignored. An
+    # interruption proves no such thing, so all nodes must then respond. They must also if no replica is running.
     if not any(replicas.values()) or any(it.status.interrupted_ns is not None for it in replicas.values() if it):
         replicas = await fetch_replica_status(venue, client, target.kind, target.partition, needs_all_nodes=True)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
@@ -156,7 +157,8 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
         if replica.status.position != target.position or not replica.status.stopped:
             state = "is paused" if replica.status.stopped else "is running"
             raise _usage_error(target, f"{role} {state} at position {replica.status.position}")
-        # It must not try the record again before the decision is durable, or the replicas could differ.
+        # Refuse if the replica's pause is nearly over. If it retried the record before the quarantine is durable, the
+        # replicas could diverge.
         if (replica.status.interrupted_ns or 0) > INTERRUPTION_S * SECOND_NS * 3 // 4:
             raise UsageError(f"{target}: {role} is about to try it again; repeat the command in half a minute")
     return list(running)
@@ -167,7 +169,7 @@ async def _wait_until_passed(
 ) -> None:
     pending = set(replicas)
     async for _ in repeat_until_timeout():
-        # A replica that has started just before the decision must not finish the record.
+        # Interrupt any replica that began the record just before the quarantine, so that it cannot finish the record.
         for name, record in (await _fetch_records(venue, client, target)).items():
             if record is not None:
                 await client.fetch_record(name, interrupt=record)

@@ -37,9 +37,10 @@ async def fetch_replica_status(
 ) -> dict[str, RunningReplica | None]:
     """Return each replica's status by role, or None if it is not running or its node does not respond.
 
-    Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown. With
-    `needs_all_nodes`, it raises SilentNodeError if a node does not respond: that node may only be cut off, and still
-    run. The exception is `lost_node`, of which the operator has said that it is off.
+    Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown.
+
+    With `needs_all_nodes`, raises SilentNodeError if a node does not respond, because that node may be cut off and
+    still running. The exception is `lost_node`, which the operator has declared to be off.
     """
     replicas: dict[str, RunningReplica | None] = {}
     for process in venue.processes_running("decoders"):

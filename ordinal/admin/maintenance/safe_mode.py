@@ -1,9 +1,12 @@
 """Enters safe mode, in which the venue waits for its operator (docs/venue/safe-mode.md).
 
-Safe mode is a record of the plan log. The HTTP servers read it there, together with the tokens, so none of them knows a
-token without knowing the mode. Matchers and gateways receive it as reference data, which a start publishes before it
-releases any clock or gateway. The ledger needs no record: only its service submits operations, and that knows whether
-a token or the host's command line has sent one.
+Safe mode is a record of the plan log. It reaches each component before that component can act:
+
+- The HTTP servers read it from the plan log, together with the tokens. So no server accepts a token before it knows the
+  mode.
+- Matchers and gateways receive it as reference data, which a start publishes before it lets any clock or gateway run.
+- The ledger needs no record. Only the ledger service submits operations, and that service knows whether an operation
+  comes from a token or from the host's command line.
 """
 
 from pathlib import Path
@@ -24,9 +27,9 @@ _LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can tr
 
 
 async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> None:
-    """Commit the record, unless the venue is in safe mode.
+    """Commit the record that enters safe mode, and tell the members. Do nothing if the venue is in safe mode.
 
-    The caller claims the plan log before, and reconciles after.
+    The caller must claim the plan log before this call, and reconcile the partitions after it.
     """
     if writer.log.state.safe_mode is not None:
         return
@@ -42,12 +45,12 @@ async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeMode
 
 
 async def enter_if_requested(peer: OperatorPeer, writer: VenueWriter) -> None:
-    """Do as `enter_safe_mode` if `restore` or `accept-loss` has left a request."""
+    """Call `enter_safe_mode` if `restore` or `accept-loss` has left a request for it in the data directory."""
     if (request := load_request(peer.data_dir)) is not None:
         await enter_safe_mode(peer, writer, Attribution(request.who, request.why))
 
 
 async def fetch_safe_mode(venue: Venue, data_dir: Path) -> SafeModeStatus | None:
-    """Return what is in force, or None if the venue is not in safe mode. Raises UnreachableError."""
+    """Return the status of safe mode, or None if the venue is not in safe mode. Raises UnreachableError."""
     async with operator_peer(venue, data_dir, COMMAND) as peer:
         return summarize_safe_mode(await VenueWriter(venue, data_dir).log.update(peer))

@@ -17,18 +17,18 @@ from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
 
 _MARKS_PER_LETTER = 4
-"""Burmese, Tibetan and pointed Hebrew need this many."""
+"""The most combining marks that one letter may have. Burmese, Tibetan and pointed Hebrew need this many."""
 
 _DROPPED = re.compile(
     "[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u200b\u200e\u200f\u2060-\u2064\u2800\u3164\ufeff\uffa0\ufffc]"
 )
-"""Characters that show nothing, and that no name needs. Keyboards and pasted text bring some of them along."""
+"""The invisible characters that are removed from a name. No name needs them, but keyboards and pasted text add some."""
 _JOINERS = re.compile("[\u180b-\u180f\u200c\u200d\ufe00-\ufe0f\U000e0020-\U000e007f\U000e0100-\U000e01ef]+")
 """Characters that only select the shape of their neighbours: joiners, variation selectors and the tags of flags."""
 _JOINERS_IN_A_ROW = 6
-"""The flag of Scotland has this many."""
+"""The most `_JOINERS` that may follow each other. The emoji for the flag of Scotland has this many."""
 _EMOJI = range(0x1F000, 0x1FB00)
-"""A phone may have emoji that this Python does not know yet."""
+"""The code points that are accepted as emoji, even if unassigned. A phone may have newer emoji than this Python."""
 
 _LOOK_ALIKES = str.maketrans(
     {
@@ -54,7 +54,10 @@ _LOOK_ALIKES = str.maketrans(
     | {"\N{ARABIC TATWEEL}": ""}
 )
 _SAME_SHAPE = str.maketrans("I1|0", "lllO")
-"""Applied without folding the case, so that Ian and Lan stay two names."""
+"""Maps the ASCII characters that look alike to one of them.
+
+It is applied without case folding, so that Ian and Lan stay two different names.
+"""
 
 
 def normalize_name(text: str) -> str:
@@ -94,7 +97,7 @@ def _has_stray_marks(name: str) -> bool:
 
 
 def _list_forms(name: str) -> tuple[str, ...]:
-    """Return the forms in which a name is compared. Two names that share one could be mistaken for each other."""
+    """Return the normalized forms of a name. Two names that have a form in common could be mistaken for each other."""
     plain = "".join(unicodedata.normalize("NFKD", _JOINERS.sub("", name)).split())
     latin = plain.translate(_LOOK_ALIKES)
     folded = (it.casefold().replace("i\N{COMBINING DOT ABOVE}", "i") for it in (plain, latin))
@@ -102,12 +105,12 @@ def _list_forms(name: str) -> tuple[str, ...]:
 
 
 class _Index:
-    """Every name that a participant has had, with that participant, by each of the name's forms."""
+    """All past and present names of participants. `entries` maps each normalized form to (participant, name) pairs."""
 
     def __init__(self) -> None:
         self.entries: dict[str, list[tuple[str, str]]] = {}
         self.end = 0
-        """How much of a state's `naming` it has."""
+        """The number of entries of `VenueState.naming` that have been indexed."""
 
     def add(self, participant: str, name: str) -> None:
         for form in set(_list_forms(name)):
@@ -115,7 +118,7 @@ class _Index:
 
 
 _INDEXES: WeakKeyDictionary[VenueState, _Index] = WeakKeyDictionary()
-"""Kept from one change to the next, so that a join takes no longer in a large venue."""
+"""The cached index of each state. It is updated incrementally, so that a join is no slower in a large venue."""
 
 
 class TakenNames:
@@ -136,7 +139,10 @@ class TakenNames:
             self._planned.add(participant, name)
 
     def find_owner(self, name: str, other_than: str = "", only_displayed: bool = False) -> str | None:
-        """Return a participant for which a name could be mistaken, optionally only because of its display name."""
+        """Return a participant whose name or display name looks like `name`, if any.
+
+        The participant `other_than` is ignored. With `only_displayed`, only display names are compared.
+        """
         for index, form in product((self._held, self._planned), _list_forms(name)):
             for owner, taken in index.entries.get(form, ()):
                 is_in_use = taken == self._display_names.get(owner) or (taken == owner and not only_displayed)
@@ -146,7 +152,7 @@ class TakenNames:
 
 
 def check_display_names(state: VenueState, given: Sequence[Participant]) -> tuple[dict[str, str], list[Problem]]:
-    """Return the normalized display names that are new, by participant, and what is wrong with any new name."""
+    """Return the new display names, normalized and by participant, and the problems with any new name."""
     renamed, problems = {}, []
     for each in given:
         if each.display_name is not None and each.display_name != state.display_names.get(each.name):

@@ -1,8 +1,7 @@
-"""Carries an instrument's ClOrdIDs and positions to its new partition.
+"""Copies an instrument's used ClOrdIDs and net positions to its new partition.
 
-No resent order then executes twice, and new orders are checked against the positions that their participants have.
-
-Each partition detects duplicate ClOrdIDs on its own, so the new one must have them before it lists the instrument.
+Each partition detects duplicate ClOrdIDs on its own. The new one must get them before it lists the instrument, or a
+resent order could execute twice. It needs the net positions to check new orders against them.
 """
 
 from collections.abc import Iterable
@@ -13,7 +12,7 @@ from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import ExportInstruments
 
 _BATCH_RECORDS = 8
-"""Records that are published at a time, so that the matcher handles orders in between."""
+"""The number of records that are published at a time, so that the matcher can handle orders between the batches."""
 
 
 async def carry_instruments(
@@ -24,9 +23,11 @@ async def carry_instruments(
     target: str,
     has_cl_ord_ids: bool,
 ) -> None:
-    """Publish to `target` what the partitions `sources` remember of some instruments, and wait until it is durable.
+    """Copy the net positions in some instruments from the partitions `sources` to `target`, and wait until durable.
 
-    Call this after an instrument is delisted and before it is listed in `target`, which must have all participants.
+    With `has_cl_ord_ids`, the used ClOrdIDs are copied too. Call this after the sources have delisted an instrument,
+    and before `target` lists it. `target` must already have all participants.
+
     Repeating it is harmless. Raises UnreachableError or CheckFailedError if a partition does not respond.
     """
     await peer.open(target, moved_orders.STREAM)

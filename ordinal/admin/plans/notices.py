@@ -29,7 +29,7 @@ class Notice(NamedTuple):
 
 
 def write_notices(state: VenueState, record: object) -> Iterator[Notice]:
-    """Yield the news about a record of the plan log. `state` is the one before it."""
+    """Yield the news about a record of the plan log. `state` is the venue's state before that record."""
     if not state.rules.sends_contract_notices:  # an earlier release cannot read NoticesSent
         return
     match record:
@@ -57,9 +57,9 @@ def _describe_replacement(old: ResultAnnounced, new: ResultAnnounced) -> Notice:
 
 
 async def publish_notices(peer: OperatorPeer, state: VenueState, notices: Sequence[Notice]) -> None:
-    """Publish news for all. Raises CommandError.
+    """Publish news for all members and the public. Raises CommandError.
 
-    Do not wait for their delivery: in a start, no partitioner runs yet.
+    This does not wait for delivery, because no user partitioner runs yet while the venue starts.
     """
     venue = peer.venue
     if notices and venue.symbol_partitions and state.rules.has_news:

@@ -1,6 +1,8 @@
-"""Plans the records that take a venue from its state to the wanted one, and finds those that a partition lacks.
+"""Computes the reference data records for a change of a venue.
 
-Both are functions of their arguments and of the time zone database.
+A change has two steps. `plan_changes` compares the wanted entities with the venue's state, and returns the records to
+commit to the plan log. `find_missing_records` then compares the plan log with one partition, and returns the records to
+publish there. Both depend only on their arguments and on the time zone database.
 """
 
 import json
@@ -76,10 +78,11 @@ _Record = TypeVar("_Record", bound=RefdataRecord)
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What to change. Whatever it does not name stays as it is.
+    """What to change. Anything that is not named stays as it is.
 
-    A hash applies to the session of the same name, or to that token in `entities`, unless it has had the hash before. A
-    stale credentials file therefore undoes neither a new password nor a revocation.
+    `password_hashes` is keyed by session, and `token_hashes` by the name of a token in `entities`. A hash that was in
+    use before is not applied again. A stale credentials file can therefore undo neither a new password nor a
+    revocation.
     """
 
     entities: Entities = field(default_factory=Entities)
@@ -91,7 +94,7 @@ class Wanted:
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
     settles_at: UtcNs | None = None
-    """If set, those prices are only announced, and are to be paid at this time."""
+    """If set, the prices in `settled` are only announced, and are to be paid at this time."""
     settlement_delay_s: int = 0
     """The delay from which `settles_at` was computed."""
     withdrawn_results: tuple[str, ...] = ()
@@ -125,7 +128,10 @@ class Interruption(NamedTuple):
 
 @dataclass(slots=True)
 class Plan:
-    """The records to commit, in order, and what they change. The caller must check the halts of `interruptions`."""
+    """The records to commit, in order, and what they change.
+
+    The caller must check that the instruments in `interruptions` are halted.
+    """
 
     records: list[RefdataRecord] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
@@ -155,7 +161,7 @@ def plan_changes(
 
 
 def _check_readable(records: list[RefdataRecord], rules: Rules) -> Iterator[Problem]:
-    """Yield a problem for each key of an entity in the records that a process may be unable to read yet."""
+    """Yield a problem for each key in the records that is newer than `rules`. An older process could not read it."""
     for record in records:
         for name, entity in structs.asdict(record).items():
             if isinstance(entity, Table):
@@ -165,7 +171,7 @@ def _check_readable(records: list[RefdataRecord], rules: Rules) -> Iterator[Prob
 
 
 class _Planner:
-    """Builds one plan, and adds what stands in its way to `problems`."""
+    """Builds one plan. Anything that prevents the plan is appended to `problems`."""
 
     def __init__(self, state: VenueState, wanted: Wanted, facts: VenueFacts, problems: list[Problem]) -> None:
         self._state = state
@@ -241,14 +247,19 @@ class _Planner:
             self._problems.append(Problem(key, message, is_conflict=True))
 
     def _require_rules(self, change: RuleChange, key: str) -> None:
-        """Reject a new kind of record or of change during an upgrade. A new key of an entity has `Since` instead."""
+        """Reject a new kind of record or of change, unless the venue has adopted the rules that introduce it.
+
+        A new key of an entity does not need this call. It is annotated with `Since`, which `_check_readable` checks.
+        """
         if max(self._state.rules, self._wanted.rules) < change.since:
             self._problems.append(Problem(key, change.requirement, is_conflict=True))
 
     def _set_rules(self, rules: Rules) -> None:
-        """Set the rules, and publish the checked participants again: the ledger notes them from `blocks_accounts` on.
+        """Adopt new rules.
 
-        A partition receives only records that differ from those it has, so the plan needs a `why` of its own.
+        The ledger tracks credit-checked participants only from the rule `blocks_accounts` on. When the venue adopts
+        that rule, their records are therefore published again. A partition is sent only the records that differ from
+        those it has, so such a plan needs a `why` that the earlier records did not have.
         """
         self._add(RulesSet(rules), [Change("rules", "changed", self._state.rules.release, rules.release)])
         if not self._state.rules.blocks_accounts:
@@ -313,7 +324,8 @@ class _Planner:
         for name in list_reworded(old, new):
             self._require_rules(Rules.rewording_cancels_orders, f"{key}.{name}")
             self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
-        # A partition may still lack the earlier record, so a later one must start the instrument halted too.
+        # Keep `halted` from the earlier listing. A partition that has not received that listing yet gets only this
+        # record, and must still start the instrument halted.
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
@@ -386,7 +398,7 @@ class _Planner:
         old = None if record is None else record.participant
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
-            # They were deposited once, so a later change of other settings need not repeat them.
+            # Opening balances are deposited only once, so a later change of the participant may omit them.
             new = new if new.opening_balances else structs.replace(new, opening_balances=old.opening_balances)
             remedy = "; use `ordinal ledger deposit`"
             self._keep(f"{key}.opening_balances", old.opening_balances, new.opening_balances, remedy)
@@ -457,7 +469,7 @@ class _Planner:
         elif record is not None:
             token_hash = record.token_hash
         else:
-            if token_hash is None:  # otherwise it stays revoked
+            if token_hash is None:  # otherwise the hash was revoked, and the token stays revoked
                 self._problems.append(Problem(f"{key}.secret", "missing; a new token needs one"))
             return
         if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
@@ -468,7 +480,7 @@ class _Planner:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)
 
     def _set_token_sessions(self, token: Token, participant: str, password_hash: str) -> None:
-        """Give a member token a session for each monitor, because a session has one connection (decision 138)."""
+        """Give a member token one FIX session per monitor, because monitors cannot share a session (decision 138)."""
         for monitor in self._facts.monitors:
             comp_id = name_token_session(token.name, monitor)
             old = self._state.sessions.get(comp_id)
@@ -484,7 +496,7 @@ class _Planner:
 
 
 def _describe_reference(old: Instrument, new: Instrument, rules: Rules, forgets_trades: bool) -> list[str]:
-    """Return a note if the price band will not measure from the price that the operator may expect."""
+    """Return a note if the price band will be centered on another price than the operator may expect."""
     if new.price_band is None:
         return []
     if not rules.operator_price_moves_band:
@@ -498,7 +510,7 @@ def _describe_reference(old: Instrument, new: Instrument, rules: Rules, forgets_
 
 
 def _describe_closing(old: Instrument | None, new: Instrument, now: UtcSeconds) -> list[str]:
-    """Return a note if a new closing time has an effect at once."""
+    """Return a note if a new closing time closes the instrument at once, or ends its closure."""
     was_closed, is_closed = (
         it is not None and it.closing_time is not None and it.closing_time <= now * SECOND_NS for it in (old, new)
     )
@@ -545,9 +557,10 @@ def format_setting(value: object) -> str:
 
 
 def list_absent(state: VenueState, given: Entities) -> list[str]:
-    """Return the keys of the venue's instruments, participants, accounts and sessions that are not given.
+    """Return the keys of the venue's instruments, participants, accounts and sessions that `given` lacks.
 
-    A config is not expected to have the participants that have joined with a code.
+    Participants that have joined with a code, and the sessions of tokens, are left out: no config is expected to have
+    them.
     """
     tables = (
         ("instrument", state.instruments, {each.symbol for each in given.instruments}),
@@ -582,11 +595,14 @@ def name_entity(record: RefdataRecord | DefineAsset) -> str:
 def find_missing_records(
     venue: VenueState, partition: str, held: VenueState, names: Collection[str] | None = None
 ) -> list[RefdataRecord]:
-    """Return the records that bring `held`, the fold of a symbol partition, in line with the whole `venue`, in order.
+    """Return the records that a symbol partition lacks, in the order in which to publish them.
 
-    Publish the ledger's missing records first. Before an InstrumentSet that is `halted` and not in `held.instruments`,
-    its other partitions must have delisted it, and its ClOrdIDs must be carried over, which needs the participants.
-    With `names`, the instruments, participants, accounts and sessions of other names are taken to agree.
+    `venue` is the state of the plan log, and `held` is the state of the partition's own reference data. With `names`,
+    only the instruments, participants, accounts and sessions with those names are compared.
+
+    The caller must publish the ledger's missing records first. It must also hold back any InstrumentSet that is
+    `halted` and not in `held.instruments`, because that instrument may be moving here. The old partition must delist it
+    first. Then its ClOrdIDs must be copied, once this partition has all participants.
     """
 
     def select(records: Mapping[str, _Record]) -> Mapping[str, _Record]:
@@ -594,9 +610,11 @@ def find_missing_records(
 
     listings = {name: it for name, it in select(venue.instruments).items() if it.instrument.partition == partition}
     sessions = {name: it for name, it in select(venue.sessions).items() if it.session.home_partition == partition}
-    # Safe mode begins first and ends last, because a calendar or a participant can make a matcher uncross an auction.
+    # The record that enters safe mode comes first, and the record that ends it comes last. A calendar or a participant
+    # in between could otherwise make the matcher uncross an auction.
     records: list[RefdataRecord] = [venue.safe_mode] if venue.safe_mode and not held.safe_mode else []
-    # An older matcher would ignore this limit, so its checkpoint would disagree with a later replay.
+    # Withhold this limit until the rules support it. An older matcher would ignore it, and its checkpoint would then
+    # disagree with a later replay.
     withheld = set() if venue.rules.forgets_cl_ord_ids_by_age else {REMEMBERED_ORDER_DAYS}
     records += _find_missing_limits(venue, held, _MATCHER_LIMITS - withheld)
     if (venue.calendar.calendar, venue.calendar.zone) != (held.calendar.calendar, held.calendar.zone):
@@ -614,7 +632,7 @@ def find_missing_records(
         latest = venue.delisted.get(symbol, delisted)
         if latest.repeats > delisted.repeats and venue.last_settings[symbol].partition == partition:
             records.append(latest)
-    # A contract that arrives must not be open for a moment, so its result precedes it.
+    # Publish a contract's result before its listing. Otherwise a contract that moves here would briefly be open.
     results = {symbol: venue.announced[symbol] for symbol in listings if symbol in venue.announced}
     records += _find_different(results, held.announced)
     records += _find_different({it: venue.withdrawn[it] for it in listings if it in venue.withdrawn}, held.withdrawn)
@@ -631,7 +649,7 @@ def find_missing_records(
 
 
 def find_missing_ledger_records(venue: VenueState, held: VenueState) -> list[LedgerRefdata]:
-    """Return the records that bring `held`, the fold of the clearing partition, in line with the whole `venue`."""
+    """Return the records that the clearing partition lacks. `held` is its state, and `venue` that of the plan log."""
     assets = (DefineAsset(name, record.asset.scale) for name, record in venue.assets.items() if name not in held.assets)
     contracts = (
         InstrumentSet(instrument)

@@ -1,12 +1,13 @@
 """Decides when a contract's result is paid (decision 184). These functions do no I/O.
 
-A payment cannot be undone, so its delay is the only time in which a wrong result can be corrected. That time counts
-only if the venue works normally when it ends. A result is therefore paid on time, or given a new delay:
+A result is announced first, and paid after a delay. A payment cannot be undone, so the delay is the only chance to
+correct a wrong result. That chance is real only if the venue works normally when the delay ends. If it does not, the
+result gets a new delay:
 
-- If it falls due during a hold, which is safe mode or the venue's kill switch, its payment is recorded as held.
-- When the hold ends, the result is announced again, and its delay starts anew.
-- So is a result that is found long overdue. The venue was then down, or its clock has jumped.
-- One that falls due soon after an outage is postponed, so that there is time to see it and to withdraw it.
+- Safe mode and the venue's kill switch are *holds*. A payment that falls due during a hold is recorded as held.
+- When the hold ends, the result is announced again, and its delay restarts.
+- The delay also restarts if a result is long overdue. That means that the venue was down, or that its clock has jumped.
+- A payment that falls due soon after an outage is postponed, so that the operator has time to withdraw the result.
 """
 
 from collections.abc import Iterator
@@ -25,11 +26,17 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.api.errors import ApiError
 
 LATEST_PAYMENT_S = 60
-"""How long after its time a result may still be paid without a new delay. It allows for a restart."""
+"""How late a result may still be paid without a new delay. It leaves time for a process to restart."""
 SHORTEST_CORRECTION_S = 60
-"""A shorter delay leaves no time to correct a result. It may also be a slip, such as `--after 1` for an hour."""
+"""The shortest delay that leaves time to correct a result.
+
+A shorter one counts as paying at once. It may also be a typo, such as `--after 1` for an hour.
+"""
 RECOVERY_S = 600
-"""How long the venue must have worked before it pays a result, unless the result's whole delay is shorter."""
+"""How long the venue must have run without an outage before it pays a result.
+
+If the result's delay is shorter than this, the delay applies instead.
+"""
 UNRECORDED_DELAY_S = 600
 """The assumed delay of a result that was announced under the rules of release 1.1, which do not record its delay."""
 
@@ -44,7 +51,10 @@ def choose_delay_s(contract: Instrument, after_s: int) -> int:
 
 
 def is_hasty(contract: Instrument, delay_s: int) -> bool:
-    """Return whether a delay counts as paying at once. A contract's own minimum, however short, is deliberate."""
+    """Return whether a delay is so short that it counts as paying at once.
+
+    It never is if the contract has a `min_settlement_delay_s`, because that was chosen deliberately.
+    """
     return delay_s < SHORTEST_CORRECTION_S and not contract.min_settlement_delay_s
 
 
@@ -71,8 +81,10 @@ def plan_due_results(
 ) -> list[RefdataRecord]:
     """Return the records that pay, hold or postpone the due results, each in the name of whoever announced it.
 
-    The venue is known to have worked without an outage since the time `up_since`. The latest hold may have lasted until
-    `held_until`. The plan log does not have that hold if it could not be written meanwhile.
+    The venue is known to have run without an outage since `up_since`. `is_held` says whether a hold is in force.
+
+    `held_until` is the latest time at which the previous hold may have ended. A result that was due by then counts as
+    held even without a PaymentHeld record, because the plan log may have been down during the hold.
     """
     records: list[RefdataRecord] = []
     for result in list_due(state, now):
@@ -92,7 +104,7 @@ def plan_due_results(
 
 
 def restart_delay(state: VenueState, result: ResultAnnounced, now: UtcNs) -> ResultAnnounced:
-    """Return the record that announces a result again, with its own delay or the contract's minimum if that is more."""
+    """Return the record that announces a result again. Its delay is as before, but at least the contract's minimum."""
     minimum = state.last_settings[result.symbol].min_settlement_delay_s or 0
     delay_s = max(state.payment_delays.get(result.symbol, UNRECORDED_DELAY_S), minimum)
     return ResultAnnounced(result.symbol, result.price, now + delay_s * SECOND_NS, result.who, result.why)

@@ -1,4 +1,4 @@
-"""Gives an upgraded venue the latest rules, once every process can read what they write (decision 157)."""
+"""Adopts the latest rules after an upgrade, once every process can read the new records (decision 157)."""
 
 import asyncio
 
@@ -32,8 +32,9 @@ async def check_upgrade_supported(peer: OperatorPeer, state: VenueState) -> None
 async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_start: bool) -> str | None:
     """Publish the latest rules unless the venue has them. Return what the operator must do first, if anything.
 
-    At a start, the processes that are down are about to run this release. At any other time, the rules wait for them:
-    the operator may have installed the earlier release again, and a crash must not make the upgrade final.
+    With `is_start`, stopped processes are no obstacle, because they are about to start with this release. At any other
+    time, the rules wait until those processes run again. The operator may have reinstalled the earlier release, and the
+    crash of its processes must not make the upgrade final.
 
     Raises UnreachableError, or CheckFailedError if the outcome is unknown. It is safe to repeat.
     """
@@ -44,7 +45,9 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_star
         problem = f"the rules of release {state.rules.release} still apply"
         return f"{problem}; those of {LATEST_RULES.release} follow once you {', '.join(steps)}"
     why = f"rules of release {LATEST_RULES.release}"
-    if not state.rules.activation_checks_rules:  # that release's `activate` does not read the plan log
+    # The `activate` command of release 1.0 does not read the plan log, so lock it out with a record that it cannot
+    # decode.
+    if not state.rules.activation_checks_rules:
         await peer.open(COMMAND, STREAM)
         await peer.publish(COMMAND, STREAM, [encode(FirstReleaseRetired(CONFIG, why))], repeatable=True)
     await writer.claim(peer)
@@ -57,9 +60,10 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_star
 
 
 async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
-    """Return what remains of the upgrade, in the order in which to do it.
+    """Return the remaining steps of the upgrade, in the order in which to do them.
 
-    An activation restarts the processes of its decoder, so it precedes the first of them.
+    An activation restarts the processes of its decoder. It is therefore listed before the step for the first of those
+    processes.
     """
     venue, activations = peer.venue, {}
     decisions = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
@@ -75,9 +79,9 @@ async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
 
 
 async def _find_process_steps(peer: OperatorPeer, includes_stopped: bool) -> dict[str, str]:
-    """Return what to do, or "", for each process that reads records.
+    """Return the remaining upgrade step, or "", for each process that reads records.
 
-    Gateways come first, so that members have tried the new release while the operator can still go back.
+    Gateways come first, so that members try the new release while the operator can still roll back.
     """
     processes = peer.venue.processes
     readers = [name for name, process in processes.items() if reads_records(process.services)]

@@ -10,12 +10,12 @@ from exchange.runtime.times import LogTimeNs
 
 @dataclass(slots=True)
 class Edit:
-    """The author of a token's record, and the stream position of the commit of its plan."""
+    """One creation or change of a token: its author, and the position of its plan's commit in the plan log."""
 
     who: str
     position: int
     time: LogTimeNs | None = None
-    """None until it has been looked up. The records themselves have no time."""
+    """The sequencing time of the commit, or None until it has been looked up. The payloads contain no time."""
 
 
 @dataclass(slots=True)
@@ -28,23 +28,23 @@ class TokenHistory:
 
 
 class _Grant(NamedTuple):
-    """One token has created or changed another. Both are given by their hashes, because a name can be used again."""
+    """The fact that one token has created or changed another. Both are identified by hash, as names can be reused."""
 
     author_hash: str
     token_hash: str
 
 
 class TokenAuthors:
-    """`valid` has the history of each token that is not revoked, by name."""
+    """Tracks the authors of tokens. `valid` has the history of each token that is not revoked, by name."""
 
     def __init__(self) -> None:
         self.valid: dict[str, TokenHistory] = {}
         self._hashes: dict[str, list[str]] = {}
         """Every hash that a name has had, oldest first."""
         self._grants: list[_Grant] = []
-        """In the order of the log."""
+        """All grants, in the order of the log."""
         self._joining_opener: str | None = None
-        """The hash of the token that has last opened joining, and so could give the code to anyone."""
+        """The hash of the token that opened joining last. It counts as the author of the tokens of those who join."""
 
     def apply(self, record: RefdataRecord, position: int) -> None:
         """Take the next committed record."""
@@ -66,14 +66,15 @@ class TokenAuthors:
         return [other for other, history in self.valid.items() if history.token_hash in reached and other != name]
 
     def list_revoked_descendants(self, name: str) -> list[str]:
-        """Return the names of such tokens that have been revoked or replaced since. What they did still stands."""
+        """Return the descendants of a token that have since been revoked or replaced. What they did still stands."""
         revoked = self._trace(name) - {history.token_hash for history in self.valid.values()}
         return [other for other, hashes in self._hashes.items() if not revoked.isdisjoint(hashes) and other != name]
 
     def _trace(self, name: str) -> set[str]:
         """Return the hashes of a token and of its descendants.
 
-        Earlier tokens with that name count too. A thief could otherwise cover a chain by replacing the stolen token.
+        Earlier tokens with the same name count too. A thief could otherwise hide the descendants by replacing the
+        stolen token.
         """
         reached = set(self._hashes.get(name, ()))
         for grant in self._grants:

@@ -1,7 +1,8 @@
-"""Decides whether a token shares its ledger references, if its request or its credentials file does not say.
+"""Chooses `shared_references` for a token whose request or credentials file omits that key.
 
-The default of the record's key is false and cannot change, because records omit defaults. So the default for a new
-token is applied here, before the token is planned.
+A new token that moves funds should share its ledger references. But the key's default in the record is false. That
+default cannot change, because stored records omit default values. So true is filled in here, before the token is
+planned.
 """
 
 from exchange.records.trading.entities import Token
@@ -10,9 +11,10 @@ from ordinal.config.entity_checks import list_names
 
 
 def shares_by_default(state: VenueState, name: str, role: object) -> bool:
-    """Return true for a token that is new to moving funds. One that moves them already keeps what it has.
+    """Return the default of `shared_references` for a token with this name and role.
 
-    No other token shares by default, because it could then read the references of those that move funds.
+    It is true for a token that gets the right to move funds. A token that has this right already keeps its setting. It
+    is false for all other tokens, which could otherwise read the references of those that move funds.
     """
     if role not in SUBMITTER_ROLES or (not state.rules.has_submission_options and not state.is_new):
         return False
@@ -21,7 +23,7 @@ def shares_by_default(state: VenueState, name: str, role: object) -> bool:
 
 
 def warn_of_own_references(state: VenueState, token: Token) -> str | None:
-    """Return a warning if the ledger would execute an operation again that this token repeats for another."""
+    """Return a warning if this token cannot safely retry another token's operation: the ledger would run it twice."""
     if token.role not in SUBMITTER_ROLES:
         return None
     if not token.shared_references:

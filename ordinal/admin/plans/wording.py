@@ -9,7 +9,10 @@ _KEYS = ("description", "name")
 
 
 def list_reworded(old: Instrument, new: Instrument) -> list[str]:
-    """Return the keys of the wording that differ. An instrument that is delivered means the same under any wording."""
+    """Return the keys of a contract's wording that differ.
+
+    An instrument that is not cash-settled has none, because its assets define what a position means.
+    """
     return [key for key in _KEYS if old.cash_settled and getattr(old, key) != getattr(new, key)]
 
 

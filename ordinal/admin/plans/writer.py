@@ -1,4 +1,8 @@
-"""Commits plans to the plan log, and publishes to each partition what it then lacks (decision 124)."""
+"""Commits plans to the plan log, and then reconciles the partitions with that log (decision 124).
+
+To reconcile is to publish to each partition the reference data that the plan log has and the partition lacks. It is
+idempotent, so any writer can complete the plan of a writer that has died.
+"""
 
 import asyncio
 import time
@@ -50,15 +54,15 @@ WILL_COMPLETE = "The venue will complete it"
 
 
 class StreamFold(StreamSummary[VenueState]):
-    """The entities that a stream defines. `update` raises CheckFailedError for a record of an unknown kind."""
+    """The venue state that a stream's records build up. `update` raises CheckFailedError for an unknown record."""
 
     _slice_records = None
-    """Other tasks read `state` at any time, and must not see an earlier one than they have seen before."""
+    """None, so that an update never yields midway. Other tasks read `state`, and must not see it half rebuilt."""
 
     def __init__(self, partition: str, stream: str, decode: Callable[[bytes], PlanRecord | DefineAsset | None]) -> None:
         super().__init__(partition, stream, VenueState)
         self.changed: list[str] = []
-        """The name of an entity for each time that it may have changed in `state`."""
+        """A log of the names of the entities that may have changed in `state`. A name is appended for each change."""
         self._decode = decode
 
     def _reset(self) -> None:
@@ -87,7 +91,7 @@ class PlanLogFold(StreamFold):
     def __init__(self) -> None:
         super().__init__(COMMAND, plans.STREAM, decode_plan_record)
         self.unsent: list[Notice] = []
-        """The news about the plans after the latest NoticesSent."""
+        """The news that is still to be published: that of the plans after the latest NoticesSent record."""
         self.token_authors = TokenAuthors()
         self._buffer = PlanBuffer()
 
@@ -115,9 +119,10 @@ class Published:
 
 
 class VenueWriter:
-    """Changes the venue's entities. Each change has its own peer, which holds the claim until it is closed.
+    """Changes the venue's entities.
 
-    Call `claim` before `plan`, `plan_with_halts`, `commit` and `reconcile`.
+    Each change uses its own peer, which holds the claim of the plan log until the peer is closed. Call `claim` before
+    `plan`, `plan_with_halts`, `commit` and `reconcile`.
     """
 
     def __init__(self, venue: Venue, data_dir: Path, queries: LogQueries | None = None) -> None:
@@ -131,7 +136,7 @@ class VenueWriter:
         self._ledger = StreamFold(CLEARING, reference_data.STREAM, partial(try_decode, decode_ledger_refdata))
         self._losses = [LossWatch(name) for name in venue.symbol_partitions]
         self._agreed: dict[str, tuple[int, int]] = {}
-        """The lengths of `changed` in the log and in a partition's fold, when that last lacked nothing."""
+        """By partition, the lengths of `log.changed` and of the partition's `changed` when the two last agreed."""
 
     async def claim(self, peer: OperatorPeer, is_patient: bool = False) -> VenueState:
         """Fence every other writer, and return the venue's state. Raises UnreachableError."""
@@ -142,14 +147,16 @@ class VenueWriter:
         """Plan a change. Raises InvalidKeysError with every problem."""
         state, facts = self.log.state, self._venue.facts
         new_assets = resolve_scales(state, wanted.entities, facts).keys() - state.assets.keys()
-        if facts.has_ledger and new_assets and not state.is_new:  # a submitter may have defined one
+        # A ledger operation may have defined one of the new assets already, with a scale of its own.
+        if facts.has_ledger and new_assets and not state.is_new:
             facts = replace(facts, booked_scales=await read_scales(self._queries))
         return plan_changes(state, wanted, facts, int(time.time()), who, why)
 
     async def plan_with_halts(self, peer: OperatorPeer, wanted: Wanted, who: str, why: str) -> Plan:
-        """Plan a change of a running venue. Reconcile first.
+        """Plan a change of a running venue. Call `reconcile` first.
 
-        Raises InvalidKeysError as `plan` does, and if it would cancel the orders of an instrument that is not halted.
+        Raises InvalidKeysError as `plan` does, and also if the change would cancel the orders of an instrument that is
+        not halted.
         """
         plan, problems = await self.plan(wanted, who, why), []
         halted = await lock_halts(peer, {interruption.partition for interruption in plan.interruptions})
@@ -166,10 +173,10 @@ class VenueWriter:
         return plan
 
     async def halt_listings_after_loss(self, peer: OperatorPeer, plan: Plan) -> None:
-        """Make every instrument that its partition lacks start halted, if trading has not resumed since a loss.
+        """Make new listings start halted, if the venue has had a data loss and has not resumed trading since.
 
-        The loss has halted only those in the surviving log. The others must also wait for the operator, who may have
-        lost kill switches to repeat.
+        A listing is new if its partition lacks the instrument. The loss has halted only the instruments in the
+        surviving log. The others must wait for the operator too, who may have to repeat kill switches that were lost.
         """
         held = {partition: (await fold.update(peer)).instruments for partition, fold in self.folds.items()}
         planned = {record.instrument.symbol: record for record in plan.records if isinstance(record, InstrumentSet)}
@@ -220,9 +227,10 @@ class VenueWriter:
         return published
 
     async def carry_positions(self, peer: OperatorPeer, source: str, only: str | None) -> None:
-        """Carry again the positions of the instruments that have left a partition, as is necessary after a bust there.
+        """Copy the net positions again for the instruments that have moved away from the partition `source`.
 
-        `only` is the symbol of the trade, if that is known. This needs no claim.
+        A bust or a correction in the old partition changes those positions. `only` is the symbol of the trade, if that
+        is known. This needs no claim.
         """
         left, listed = (await self.folds[source].update(peer)).delisted, (await self.log.update(peer)).instruments
         by_target: dict[str, list[str]] = {}
@@ -233,7 +241,11 @@ class VenueWriter:
             await carry_instruments(peer, self._queries, symbols, [source], target, has_cl_ord_ids=False)
 
     def _find_missing(self, partition: str, held: VenueState) -> list[RefdataRecord]:
-        """Compare only the entities that have changed, so that a change takes no longer in a large venue."""
+        """Return the records that a partition lacks.
+
+        Only the entities that have changed since the partition last agreed with the plan log are compared, so that a
+        change is no slower in a large venue.
+        """
         logged, published, names = self.log.changed, self.folds[partition].changed, None
         if (agreed := self._agreed.get(partition)) is not None:
             logged_end, published_end = agreed
@@ -265,7 +277,8 @@ class VenueWriter:
         if not find_missing(await fold.update(peer)):
             return
         await peer.open(partition, reference_data.STREAM)
-        # A successor that has committed a plan needs this stream next, so a writer that was fenced must stop here.
+        # Stop if this writer has been fenced. Its successor may have committed a newer plan, and needs this stream to
+        # publish it.
         peer.check_claim(COMMAND, plans.STREAM)
         records = find_missing(await fold.update(peer))
         confirmation = await peer.publish(partition, reference_data.STREAM, [*map(encode, records)], repeatable=True)
@@ -274,7 +287,11 @@ class VenueWriter:
         await fold.update(peer)
 
     async def _send_notices(self, peer: OperatorPeer) -> None:
-        """Publish the news about committed plans. They must be in effect, or a reader could trade with old orders."""
+        """Publish the news about committed plans.
+
+        Call this only once the plans are in effect. A member that reads of a new contract description could otherwise
+        trade against the resting orders that the change is about to cancel.
+        """
         if self.log.unsent:
             await publish_notices(peer, self.log.state, self.log.unsent)
             await peer.publish(COMMAND, plans.STREAM, [encode(NoticesSent())], repeatable=True)
@@ -286,7 +303,7 @@ class VenueWriter:
             await carry_instruments(peer, self._queries, [symbol], sources, target, has_cl_ord_ids=True)
 
     async def _copy_kill_switches(self, peer: OperatorPeer, target: str) -> None:
-        """Copy the active kill switches to a new partition, which accepts no order until it has reference data."""
+        """Copy the active kill switches to a new partition, before its reference data lets it accept orders."""
         active: dict[str, KillSwitchSet] = {}
         for partition, fold in self.folds.items():
             if partition != target and not (await fold.update(peer)).is_new:

@@ -20,13 +20,15 @@ async def describe_extensions(
     lengths_s = {it.symbol: it.volatility_auction_s for it in listed if it.partition == partition}
     if not any(lengths_s.values()) or (wanted is not None and wanted.is_auction):
         return []
-    # Only the first phase counts, because the stops that an uncross triggers can start another auction.
+    # Keep only each instrument's first phase change. An uncross can trigger stops that start a new auction, which is
+    # not an extension.
     phases: dict[str, TradingPhase] = {}
     try:
         async for record in read_effects(peer, partition, position):
             if isinstance(record, InstrumentStateChanged):
                 phases.setdefault(record.symbol, record.phase)
-    except (CommandError, LogError):  # the command has been applied, and a repeat could force an uncross
+    # Only warn. The command has been applied, and an error would invite a retry, which could force an uncross.
+    except (CommandError, LogError):
         return [f"WARNING: an auction in {partition} may have been extended; check the phases in the console"]
     name = "closed" if wanted is TradingPhase.CLOSED else "continuous"
     return [

@@ -12,7 +12,7 @@ from ordinal.client.ledger_operator import call_ledger, find_balances
 from ordinal.config.process_plan import OPERATOR, peer_config
 
 _MAX_QUERIES = 200
-"""For more names, one replay of the ledger from its checkpoint replaces the queries."""
+"""The most accounts to query from the ledger service one by one. For more, the ledger is replayed from a checkpoint."""
 _TIMEOUT_S = 2
 
 _Result = TypeVar("_Result")
@@ -30,14 +30,15 @@ async def read_balances(queries: LogQueries, names: Collection[str], service: st
         return {name: found.balances for name in names if (found := await find_balances(ledger, name))}
 
     if len(names) <= _MAX_QUERIES:
-        with suppress(ApiError):  # the log has the answer too
+        with suppress(ApiError):  # if the service fails, fall back to a replay
             return await _ask_service(queries, ask, service)
     return await queries.run(ReadBalances(list(names)))
 
 
 async def read_scales(queries: LogQueries) -> dict[str, int]:
     """Return the scale of each asset that the ledger has. Raises CommandError if it cannot be read."""
-    if queries.runner is not None:  # otherwise a replay is as quick, and needs no running service
+    # Without a runner, this process may replay the log itself. That is as quick, and needs no running service.
+    if queries.runner is not None:
         with suppress(ApiError):
             return {it.asset: it.scale for it in await _ask_service(queries, LedgerClient.list_assets)}
     return await queries.run(ReadScales())

@@ -1,4 +1,4 @@
-"""Runs the operator service's queries of the log outside any interpreter that carries orders (decision 176)."""
+"""Runs the operator service's queries of the log so that they never slow down orders (decision 176)."""
 
 import asyncio
 from dataclasses import dataclass
@@ -23,25 +23,25 @@ class Query(Protocol[_Result]):
     """One of the queries in `replays.py`."""
 
     def run(self, deployment: Deployment) -> _Result:
-        """Compute the result, which blocks."""
+        """Compute the result. This call blocks."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogQueries:
-    """Runs queries in the name of `holder`.
+    """Runs queries for `holder`, the token or user whose turn in the queue they use.
 
-    Without a `runner` they run in a thread, which suits only a command or a supervisor: a thread keeps the interpreter
-    from all other work.
+    With a `runner`, queries run in child processes. Without one, they run in a thread, which competes for the GIL. That
+    suits only a command-line tool or a supervisor.
     """
 
     deployment: Deployment
     runner: QueryRunner | None = None
     holder: str = "the venue"
     since: MonotonicSeconds | None = None
-    """The arrival of the request whose time limit the queries share. By default, each query has its own."""
+    """The time at which the request arrived. All its queries share one timeout from then. If None, each has its own."""
 
     async def run(self, query: Query[_Result]) -> _Result:
-        """Return a query's result, once the log has its records.
+        """Return a query's result. Retry while the stored log lacks records that the query needs.
 
         Raises CommandError or LogError, and ApiError if the holder has too many queries.
         """
@@ -73,7 +73,10 @@ class LogQueries:
 
 
 def create_queries(deployment: Deployment, config_path: Path | None) -> LogQueries:
-    """Return queries with slots of their own, whose children read the process config in `config_path`, if given."""
+    """Return a LogQueries with its own pool of child processes, which read the process config at `config_path`.
+
+    Without `config_path`, the queries run in a thread.
+    """
     runner = None if config_path is None else QueryRunner(config_path, QUERY_TIMEOUT_S, is_background=False)
     return LogQueries(deployment, runner)
 

@@ -1,8 +1,9 @@
-"""Finds out from the stored log what a matcher has made of operator commands.
+"""Finds out from the stored log whether a matcher has accepted or rejected operator commands.
 
-A reject is on the tape, but an accepted command may leave nothing there. It counts as accepted once the matcher has
-answered a later record, if only with the heartbeat for a clock tick. The read for a command therefore ends within
-about a tick of the answer, however long the history is and however quiet the market.
+A rejected command has a reject on the tape, but an accepted command may leave nothing there. So a command counts as
+accepted once the matcher has answered a later record. The heartbeat for a clock tick is such an answer. The search for
+one command therefore reads only about one tick interval of the log, however long the history is and however quiet the
+market.
 """
 
 from collections import deque
@@ -16,7 +17,10 @@ from ordinal.api.admin_messages import CommandOutcome
 
 _STREAMS = trade_tape.STREAM, clock.STREAM, clock.HEARTBEAT_STREAM
 _NEAR_RECORDS = 1_000
-"""A read goes on to a command that is this near, because a new read of a cluster's log starts at an index entry."""
+"""The distance, in positions, within which a read continues to the next command instead of starting a new read.
+
+A new read of a cluster's log is costly, because it must start at an index entry.
+"""
 
 Outcomes = dict[int, tuple[CommandOutcome, str]]
 """The outcome and any reason for a reject, by the position of the command."""
@@ -35,8 +39,8 @@ def find_outcomes(log: History, partition: str, positions: Iterable[Position]) -
 
 
 def _read_answers(log: History, partition: str, remaining: deque[Position], outcomes: Outcomes) -> None:
-    """Move the first command, and those near it, from `remaining` to `outcomes`."""
-    tick_positions: dict[int, int] = {}  # by the tick's number, which its heartbeat repeats
+    """Find the outcomes of the first command in `remaining` and of those near it, and remove them from `remaining`."""
+    tick_positions: dict[int, int] = {}  # each clock tick's position, by the number that its heartbeat repeats
     answered_end = 0  # the matcher has answered every record before this position
     for run in log.runs(partition, remaining[0], log.partitions[partition].end, _STREAMS.__contains__):
         if run.stream == clock.STREAM:
@@ -47,7 +51,8 @@ def _read_answers(log: History, partition: str, remaining: deque[Position], outc
             for record in map(trade_tape.decode_tape, run.payloads):
                 answered_end = record.cause
                 if record.cause in outcomes and outcomes[record.cause][0] != "rejected":
-                    reason = explain_rejection(record)  # an expiry that was due can precede a reject
+                    # check every record of the command: an expiry can precede its reject
+                    reason = explain_rejection(record)
                     outcomes[record.cause] = "rejected" if reason else "accepted", reason
         while remaining and remaining[0] < answered_end:
             if outcomes[position := remaining.popleft()][0] == "waiting":

@@ -1,6 +1,7 @@
-"""What the operator service computes from the stored log. Each query blocks, for longer in a larger venue.
+"""The queries that the operator service computes from the stored log.
 
-Run them with `LogQueries`. They raise CommandError or LogError.
+Each query blocks, and takes longer in a larger venue, so run them with `LogQueries`. They raise CommandError or
+LogError.
 """
 
 from collections.abc import Iterable, Iterator
@@ -50,13 +51,16 @@ _VENUE_STREAMS = (decoder_commands.STREAM, epochs.DAMAGE_STREAM, venue_time.STRE
 """The streams of the command partition that hold commands, besides the plan log."""
 
 _RECORD_BYTES = MAX_PAYLOAD_BYTES // 2
-"""The size of the ClOrdIDs in one record. The rest of a payload is left for the names and the last ClOrdID."""
+"""The bytes of ClOrdIDs at which a ClOrdIdsMoved record is full.
+
+The other half of the payload is left for the record's names, and for the ClOrdID that crosses this limit.
+"""
 _STRING_HEADER_BYTES = 3
 _POSITIONS_PER_RECORD = 256
-"""A name and an exact quantity take at most 200 bytes."""
+"""The net positions in one PositionsMoved record. Each takes at most 200 bytes, for a name and an exact quantity."""
 
 BalancesByAccount = dict[str, dict[str, Balance]]
-"""By account, and then by asset."""
+"""Balances by account, and then by asset."""
 
 
 class NotDurableError(UnreachableError):
@@ -89,7 +93,7 @@ class ListOrders(Struct, frozen=True):
     after: str = ""
 
     def run(self, deployment: Deployment) -> OpenOrders:
-        """Return the first `limit` orders, and the number of all."""
+        """Return the first `limit` orders, and the total number of orders that match."""
         matches = [
             (partition, order, instrument.units)
             for partition, matcher in _replay_matchers(deployment, self.ends)
@@ -144,7 +148,7 @@ class FindContractsInUse(Struct, frozen=True):
     symbols: list[str]
 
     def run(self, deployment: Deployment) -> list[str]:
-        """Return their symbols."""
+        """Return the symbols of the contracts that are in use."""
         matchers = [matcher for _, matcher in _replay_matchers(deployment, self.ends)]
         return [symbol for symbol in self.symbols if any(matcher.is_in_use(symbol) for matcher in matchers)]
 
@@ -166,7 +170,7 @@ class ListCommands(Struct, frozen=True):
         commands = []
         for partition, record in found:
             kind, details = describe_payload(record.payload)
-            match details:  # the record has only the parts of the ID that the operator gave
+            match details:  # a bust or a correction stores its trade ID in parts, so add the whole ID
                 case {"trade_cause": int(cause), "trade_number": int(number)}:
                     details = {"trade_id": format_trade_id(partition, cause, number), **details}
             if "who" in details:
@@ -176,7 +180,10 @@ class ListCommands(Struct, frozen=True):
 
 
 def _add_outcomes(log: History, commands: list[PastCommand]) -> list[PastCommand]:
-    """Look up the commands for the matchers. All others were checked before they were recorded."""
+    """Add the matcher's outcome to each command that was sent to a matcher.
+
+    All other commands were validated before they were recorded, and so count as accepted.
+    """
     indexes: dict[str, dict[int, int]] = {}
     for index, command in enumerate(commands):
         if command.partition != COMMAND and command.kind != "session_reset":
@@ -189,7 +196,10 @@ def _add_outcomes(log: History, commands: list[PastCommand]) -> list[PastCommand
 
 
 def _read_committed(log: History, limit: int) -> Iterator[Record]:
-    """Yield the latest records of the plan log that count. Each can have a commit and a NoticesSent of its own."""
+    """Yield the latest records of the plan log's committed plans.
+
+    This reads three times `limit` records, because each change can be followed by a commit and a NoticesSent.
+    """
     run: list[Record] = []
     for record in read_last(log, COMMAND, plans.STREAM, 3 * limit):
         if isinstance(commit := plans.decode_plan_record(record.payload), plans.PlanCommitted):
@@ -219,7 +229,10 @@ class ListNews(Struct, frozen=True):
 
 
 class ExportInstruments(Struct, frozen=True):
-    """Reads what a partition has at `end` of instruments that it has delisted: positions, and optionally ClOrdIDs."""
+    """Reads the net positions, and optionally the ClOrdIDs, of instruments that a partition has delisted.
+
+    The matcher's state is taken at the partition position `end`.
+    """
 
     partition: str
     end: End
@@ -273,7 +286,7 @@ class ReadScales(Struct, frozen=True):
     """Reads the ledger's assets."""
 
     def run(self, deployment: Deployment) -> dict[str, int]:
-        """Return the scale of each."""
+        """Return the scale of each asset."""
         return dict(_replay_ledger(deployment).scales)
 
 
@@ -300,7 +313,7 @@ def _replay_ledger(deployment: Deployment) -> LedgerQueries:
 
 
 class ReadDurableRecord(Struct, frozen=True):
-    """Reads one record. `durable` has the ends that the venue has reported."""
+    """Reads one record. `durable` has the durable end of each partition, as the running venue has reported it."""
 
     partition: str
     position: int
@@ -322,7 +335,10 @@ class FindPublishedEnd(Struct, frozen=True):
     position: int
 
     def run(self, deployment: Deployment) -> tuple[End | None, End]:
-        """Return the end of a checkpoint beyond it, if any, and an end of the input whose output is published."""
+        """Return two input ends: that of a checkpoint beyond `position`, or None, and that of the published output.
+
+        The second is above `position` if output of that record, or of a later one, has been published.
+        """
         log = read_log(deployment.observer)
         applied = next(checkpoints_from(log, self.kind, self.partition, End(self.position + 1)), None)
         if applied is not None:

@@ -1,8 +1,8 @@
-"""Gets records and durable ends for the consumers of the operator API, at little cost to the process's orders.
+"""Reads records and durable ends for the consumers of the operator API, without slowing the process's orders.
 
-One child process reads and formats all pages, so the event loop only passes bytes on (decision 176). The readers that
-wait for new records share one poll of their partition. The child and the connection to the engine exist only while
-somebody reads.
+One child process reads and formats all pages, so the event loop only passes bytes on (decision 176). All consumers that
+wait for new records of a partition share one poll. The child process and the connection to the engine are closed when
+nobody reads.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from ordinal.http.child_query import QueryRunner
 
 _POLL_S = 0.05
 _IDLE_S = 60
-"""Longer than any request waits for the engine."""
+"""The idle time after which the connection to the engine is closed. It is longer than any request waits on it."""
 
 
 class _Poll(NamedTuple):
@@ -42,7 +42,8 @@ class StreamSource:
         self.list_checks = list_checks
         self._deployment = deployment
         self._runner: QueryRunner | None = None
-        if config_path is not None:  # the HTTP server bounds the unfinished reads of each token
+        # The runner needs no limit per holder, because the HTTP server limits the unfinished reads of each token.
+        if config_path is not None:
             self._runner = QueryRunner(config_path, PAGE_TIMEOUT_S, is_background=True, slots=1, per_holder=sys.maxsize)
         self._peer: OperatorPeer | None = None
         self._polls: dict[str, _Poll] = {}
@@ -50,11 +51,11 @@ class StreamSource:
         self._releasing: asyncio.Task[None] | None = None
 
     async def read_page(self, holder: str, query: PageQuery, since: MonotonicSeconds) -> Page:
-        """Return a page, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
+        """Return a page of records. Raises ApiError, for example if it is not ready PAGE_TIMEOUT_S after `since`."""
         return cast(Page, await self._ask(holder, query, since))
 
     async def read_outline(self, holder: str, query: OutlineQuery, since: MonotonicSeconds) -> Outline:
-        """Return the outline of a partition, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
+        """Return a partition's streams and lost ranges. Raises ApiError as `read_page` does."""
         return cast(Outline, await self._ask(holder, query, since))
 
     async def _ask(self, holder: str, query: PageQuery | OutlineQuery, since: MonotonicSeconds) -> Page | Outline:
@@ -65,7 +66,7 @@ class StreamSource:
         except ApiError as error:
             if error.code != "query_timeout":
                 raise
-            raise ApiError("not_ready", error.message) from error  # which consumers retry
+            raise ApiError("not_ready", error.message) from error  # consumers retry after `not_ready`
 
     async def fetch_state(self, partition: str, streams: Iterable[str] = ()) -> PartitionState:
         """Return the current ends of a partition and of those `streams` that exist. Raises CommandError."""
@@ -80,7 +81,7 @@ class StreamSource:
             return await self._peer.fetch_state(partition, tuple(streams))
 
     async def await_poll(self, partition: str, streams: Iterable[str]) -> PartitionState:
-        """Do what `fetch_state` does, but in the partition's next poll."""
+        """Return what `fetch_state` does, from the partition's next poll. All waiting callers share that poll."""
         if partition not in self._polls:
             self._polls[partition] = _Poll(set(), start_awaited(self._poll(partition)))
         self._polls[partition].streams.update(streams)

@@ -36,10 +36,14 @@ async def find_latest_terms(peer: OperatorPeer, partition: str, trade: Trade) ->
 
 
 async def read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncIterator[TapePayload]:
-    """Yield the tape records of one cause. Then raise HistoryRemovedError if retention may have removed others."""
+    """Yield the tape records that the input at position `cause` has produced.
+
+    After yielding them, raises HistoryRemovedError if retention may have removed some.
+    """
     state = await peer.fetch_state(partition, (STREAM,))
     end = state.stream_ends.get(STREAM, 0)
-    first = max(0, end - (state.end - cause))  # the tape has grown by no more than its partition since the cause
+    # A lower bound for the search: since the cause, the tape cannot have grown by more records than its partition.
+    first = max(0, end - (state.end - cause))
     search = LogSearch(first, end)
     for position in search:
         try:
@@ -54,5 +58,6 @@ async def read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncI
         for record in effects:
             yield record
         position, is_done = position + len(payloads), is_last or len(effects) < len(payloads)
-    if search.found == search.retained_from > first:  # the record just before these has been removed
+    # The first record found is the oldest that retention has kept, so earlier ones of this cause may be gone.
+    if search.found == search.retained_from > first:
         raise HistoryRemovedError(f"{partition}: retention has removed position {cause}")

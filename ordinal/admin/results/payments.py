@@ -1,8 +1,11 @@
-"""Pays announced results, and holds their payments. ordinal.admin.plans.result_rules has the rules.
+"""Pays the announced results of contracts, or holds their payments. The rules are in `plans/result_rules.py`.
 
-Whoever pays, replaces or withdraws a result holds the claim of the plan log, so that log alone decides which comes
-first (decision 184). The kill switch is not in that log, because it must wait for no claim. The payer therefore looks
-for it while holding the claim, and the kill switch takes the claim afterwards, before it says what it holds.
+Whoever pays, replaces or withdraws a result must hold the claim of the plan log. That log alone therefore decides which
+of these comes first (decision 184).
+
+The venue's kill switch holds payments too, but is not in the plan log, because it must not wait for a claim. Two steps
+keep it from racing with a payment. The payer checks for the kill switch while it holds the claim. And once the switch
+is active, the kill command takes the claim before it reports which payments are held.
 """
 
 import asyncio
@@ -24,13 +27,13 @@ from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 
 _CLAIM_S = 2.0
-"""How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""
+"""How long a command that sets or lifts the venue's kill switch waits for the plan log. It succeeds either way."""
 _LISTED_RESULTS = 20
 _FAILURES = (ApiError, CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
 
 
 async def find_hold(context: Context, peer: OperatorPeer) -> str:
-    """Return what holds the timed payments, or "". Raises UnreachableError if that cannot be known."""
+    """Return what is holding up the payments of results, or "". Raises UnreachableError if that cannot be known."""
     if context.writer.log.state.safe_mode is not None or has_request(context.data_dir):
         return "safe mode"
     return "the venue's kill switch" if await is_venue_killed(peer) else ""
@@ -44,7 +47,8 @@ async def handle_due_results(context: Context, up_since: UtcNs, held_until: floa
         is_held = bool(await find_hold(context, peer))
         return plan_due_results(context.writer.log.state, now, is_held, up_since, held_until)
 
-    async with context.connect() as peer:  # first without the claim, because a dead matcher makes this slow
+    # Check without the claim first. If a matcher is dead, the check is slow, and would block all other changes.
+    async with context.connect() as peer:
         await context.writer.log.update(peer)
         if not await plan(peer):
             return []
@@ -56,16 +60,17 @@ async def handle_due_results(context: Context, up_since: UtcNs, held_until: floa
 
 
 def plan_end_of_hold(context: Context, now: UtcNs) -> list[RefdataRecord]:
-    """Return the records that give every due result a new delay. Commit them under the claim that ends a hold.
+    """Return the records that restart the delay of every due result, at the end of a hold.
 
-    A monitor does the same for the payments that it has recorded as held, but none may have been running.
+    Commit them under the same claim with which the hold is ended. A monitor also restarts the delays of the payments
+    that it has recorded as held, but perhaps no monitor ran during the hold.
     """
     state = context.writer.log.state
     return [restart_delay(state, result, now) for result in list_due(state, now)]
 
 
 async def report_held_payments(context: Context) -> list[str]:
-    """Return the lines that say what the venue's kill switch holds. Call this once it is active."""
+    """Return the lines that list the payments held by the venue's kill switch. Call this once the switch is active."""
     async with _claim_if_announced(context) as peer:
         state = context.writer.log.state
         if not state.announced:
@@ -77,9 +82,9 @@ async def report_held_payments(context: Context) -> list[str]:
 
 @asynccontextmanager
 async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]]:
-    """Keep monitors from paying while the block lifts the venue's kill switch, and then restart the overdue delays.
+    """Keep monitors from paying while the `with` block lifts the venue's kill switch. Then restart overdue delays.
 
-    The list that it yields then has the lines to print.
+    This yields an empty list, to which it adds the lines to print after the block.
     """
     lines: list[str] = []
     async with _claim_if_announced(context) as peer:
@@ -102,9 +107,10 @@ async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]
 
 
 async def _record_hold(context: Context, peer: OperatorPeer) -> None:
-    """Record the due payments as held, which no monitor may have done yet.
+    """Record the due payments as held, in case no monitor has done so yet.
 
-    If the command dies just after it has lifted the kill switch, a monitor would otherwise pay them at once.
+    The command could die just after it has lifted the kill switch. Without these records, a monitor would then pay the
+    results at once.
     """
     with suppress(*_FAILURES):
         async with asyncio.timeout(_CLAIM_S):
@@ -115,7 +121,7 @@ async def _record_hold(context: Context, peer: OperatorPeer) -> None:
 
 @asynccontextmanager
 async def _claim_if_announced(context: Context) -> AsyncIterator[OperatorPeer | None]:
-    """Yield a peer with the claim of the plan log, or None if no result is announced or that takes too long."""
+    """Yield a peer that has claimed the plan log. Yield None if no result is announced, or if the claim times out."""
     async with AsyncExitStack() as stack:
         claimant = None
         with suppress(*_FAILURES):

@@ -41,11 +41,11 @@ from ordinal.errors import CommandError, RejectedError, UnreachableError
 from ordinal.http.routes import Route
 
 _HALT_REASON = "The contract is being settled"
-"""It is public, unlike the reason of the request."""
+"""The reason given for the halt before a settlement. A halt's reason is public, so the request's `why` is not used."""
 
 
 class _Settlement(NamedTuple):
-    """A request that has passed its guards at the venue time `now`. A `delay_s` of 0 pays at once."""
+    """A settlement request that has passed its checks at the venue time `now`. A `delay_s` of 0 pays at once."""
 
     plan: Plan
     outcome: str
@@ -90,7 +90,10 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
 
 
 async def _settle_after_check(context: Context, symbol: str, body: Settle, delay_s: int, since: Position) -> Result:
-    """The overdraft check waits for the ledger. It runs without the claim, so that `withdraw-result` need not wait."""
+    """Check a settlement for overdrafts, and then carry it out.
+
+    The check waits for the ledger. The plan log is not claimed meanwhile, so that `withdraw-result` need not wait.
+    """
     async with context.amending.take_turn(context.who):
         await check_settlement(context, symbol, body.price, is_delayed=delay_s > 0)
         async with claim_venue(context) as peer:
@@ -100,7 +103,10 @@ async def _settle_after_check(context: Context, symbol: str, body: Settle, delay
 
 
 async def _check_not_reopened(peer: OperatorPeer, partition: str, symbol: str, since: Position) -> None:
-    """Raise InvalidKeysError if a contract may have traded since its check. Keep it halted until `peer` closes."""
+    """Raise InvalidKeysError if a contract may have been reopened since the partition position `since`.
+
+    This opens the stream of operator commands, so that nobody can reopen the contract until `peer` is closed.
+    """
     await peer.open(partition, STREAM)
     commands = map(decode_operator_command, (await peer.read_commands(partition, since)).values())
     if any(isinstance(it, InstrumentResumed | PhaseSet) and it.symbol == symbol for it in commands):
@@ -109,7 +115,10 @@ async def _check_not_reopened(peer: OperatorPeer, partition: str, symbol: str, s
 
 
 async def _plan_settlement(context: Context, peer: OperatorPeer, symbol: str, body: Settle) -> _Settlement:
-    """Plan a request, with the claim. Raises ApiError or InvalidKeysError if it is invalid or must be confirmed."""
+    """Plan a settlement request. The caller must hold the claim of the plan log.
+
+    Raises ApiError or InvalidKeysError if the request is invalid or must be confirmed.
+    """
     state, now = context.writer.log.state, await estimate_venue_time(context.venue, context.data_dir)
     wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
     outcome, delay_s = f"{symbol} settled at {body.price}", 0
@@ -159,7 +168,7 @@ async def withdraw_result(context: Context, parameters: BySymbol, body: Command)
     The contract is halted until it is resumed, or stays closed if `closes_at` has passed.
     """
     symbol = parameters.symbol
-    async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes other changes
+    async with context.connect(COMMAND) as peer:  # skip the `changing` queue, to overtake other changes
         state = await claim_log(context, peer)
         if symbol not in state.delisted:
             find_partition(state, symbol)

@@ -1,8 +1,10 @@
 """The operator's list of trades with both participants. Docstrings appear in the OpenAPI document.
 
-It reads the stream that the clearing partitioner writes for the ledger. That has only durable trades, and the same
-positions after any crash, so a position serves as the cursor. After a data loss the positions are used again, so the
-cursor is then the position plus the loss's `next_id`, which is above every earlier cursor (decision 85).
+It reads the stream that the clearing partitioner writes for the ledger. That stream has only durable trades, and a
+crash does not change their positions. A stream position can therefore serve as the cursor.
+
+After a data loss, however, stream positions are used again. The cursor is then the position plus the `next_id` of the
+loss, which is above every earlier cursor (decision 85).
 """
 
 from decimal import Decimal

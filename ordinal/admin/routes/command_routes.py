@@ -76,9 +76,12 @@ from ordinal.history.venue_log import parse_order_id, parse_trade_id
 from ordinal.http.routes import Route
 
 _FAR_PERCENT = 10
-"""A corrected price that differs from the trade's by more than this needs confirmation."""
+"""The percentage by which a correction may change a trade's price without `confirm`."""
 _CANCEL_STREAM = operator_commands.emergency_stream(f"{OPERATOR}/cancel")
-"""Takes a cancel while the usual stream is in use. A move of an instrument holds that while it replays a book."""
+"""The spare stream for an operator's cancel, used while the `operator` stream is busy.
+
+A move of an instrument holds the `operator` stream for as long as it replays a book.
+"""
 
 
 class _ByOrderId(Request, frozen=True):
@@ -128,7 +131,7 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
 
 
 def _warn_of_payment(context: Context, symbol: str) -> list[str]:
-    """Return a line if a contract that a halt has just looked up has an announced result."""
+    """Return a warning if a contract has an announced result. This uses the reference data that the halt has read."""
     results = (names.state.venue.announced.get(symbol) for names in context.names.values())
     if (result := next(filter(None, results), None)) is None:
         return []
@@ -140,7 +143,7 @@ async def resume_instrument(context: Context, parameters: BySymbol, body: Comman
     """Resume a halted instrument, in the scheduled phase. A halt that is still pending is removed."""
     symbol = parameters.symbol
     command = InstrumentResumed(symbol, context.who, body.why)
-    encode_checked(command)  # an invalid command must not remove a pending halt
+    encode_checked(command)  # validate first, so that an invalid command cannot remove a pending halt
 
     async def resume() -> str:
         async with context.connect() as peer:
@@ -212,15 +215,15 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
 
 
 async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
-    encode_checked(command)  # so that the checks get a valid record
+    encode_checked(command)  # validate the command before the checks use it
     async with context.amending.take_turn(context.who), context.connect() as peer:
         trade: Trade | LogError | None
         try:
             trade = await find_trade(peer, partition, command)
-        except LogError as error:  # the matcher may still remember it
+        except LogError as error:  # retention has removed the trade, but the matcher may still remember it
             trade = error
         if trade is None:
-            return await _send_to_matcher(peer, partition, command)  # which rejects it, and says why
+            return await _send_to_matcher(peer, partition, command)  # the matcher rejects it, and says why
         if isinstance(body, CorrectTrade) and body.price is not None and not body.confirm:
             _check_near_trade(trade, body.price)
         if not body.allow_overdraft:
@@ -228,7 +231,8 @@ async def _amend_trade(context: Context, partition: str, command: AmendTrade, bo
         symbol = trade.symbol if isinstance(trade, Trade) else None
         try:
             location = await _send_to_matcher(peer, partition, command)
-        except RejectedError:  # this may repeat a command that was interrupted before it had carried the positions
+        # This may be the retry of a command that was applied, but interrupted before it had copied the net positions.
+        except RejectedError:
             await _carry_positions(context, peer, partition, symbol)
             raise
         await _carry_positions(context, peer, partition, symbol)
@@ -312,7 +316,7 @@ async def quarantine_record(context: Context, parameters: Request, body: Quarant
     """Skip a poison record that crashes both replicas of a decoder, or that they never finish."""
     target = QuarantineTarget(body.decoder, body.partition, body.position)
     context.authorize()
-    # Before connecting, because the record may block the process of the sequencer.
+    # Interrupt before connecting. If the replica shares the sequencer's process, the record blocks the sequencer too.
     async with open_status_client(peer_config(context.venue, context.data_dir, OPERATOR)) as client:
         await interrupt_replicas(context.venue, client, target)
     async with context.connect() as peer:
@@ -362,9 +366,10 @@ async def accept_damage(context: Context, parameters: Request, body: AcceptDamag
 
 
 URGENT_HANDLERS = (halt_instrument, kill_session, kill_participant, kill_venue, cancel_order)
-"""Those that stop trading. They never read the log, and an author's other requests do not count against them.
+"""The handlers of the urgent commands, which stop trading.
 
-Repeating one does no harm, so they run even if their idempotency key cannot be stored.
+They run no queries of the log, and an author's other unfinished requests do not count against their limit. Repeating
+one does no harm, so they run even if their idempotency key cannot be stored.
 """
 
 COMMAND_ROUTES = (

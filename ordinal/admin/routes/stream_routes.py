@@ -1,7 +1,7 @@
 """The routes from which consumers read records (docs/venue/consumers.md). Docstrings appear in the OpenAPI document.
 
-An empty page tells a consumer that nothing has happened. So before one is sent from the end of a stream, the stream's
-writer must be known to work, and to have a reason to write more.
+An empty page tells a consumer that nothing has happened. That would be misleading if the stream's writer is down, or if
+the stream is a projection that has ended. In those cases, a read at the end of the stream gets an error instead.
 """
 
 import time
@@ -36,7 +36,7 @@ from ordinal.history.pages import DurableEnd, OutlineQuery, Page, PageQuery
 from ordinal.http.routes import Route
 
 _NEWS_ROLES = ("market_operator", "administrator")
-"""Those that may list private news."""
+"""The token roles that may read private news."""
 _MAX_POSITION = 2**53
 
 
@@ -95,7 +95,7 @@ async def read_records(context: Context, parameters: _RecordsQuery) -> RecordPag
         raise ApiError("not_found", f"partition: {partition!a} cannot be read; allowed: {', '.join(served)}")
     state = await context.streams.fetch_state(partition, parameters.streams)
     await _check_request(context, parameters, state)
-    # A projection that has only just ended may have yet to write its last records.
+    # Check before and after the read. A projection that ends in between may not have written its last records yet.
     had_ended = bool(await _explain_end(context, partition, stream))
     page = await _read_page(context, parameters, state, deadline)
     while not page.count and page.next < parameters.to and time.monotonic() < deadline:
@@ -127,14 +127,18 @@ async def _check_request(context: Context, parameters: _RecordsQuery, state: Par
     partition, stream = parameters.partition, parameters.stream
     if stream and stream not in state.stream_ends and not await _is_expected(context, partition, stream):
         raise ApiError("not_found", f"stream: {partition} has no {stream!a}; GET {PREFIX}/streams lists its streams")
-    # This end comes from the sequencer or the leader, so the position is not just ahead of a node that lags.
+    # `state.end` comes from the sequencer or the leader, never from a lagging node. So a later position is really
+    # invalid.
     if parameters.first > state.end:
         problem = f"{parameters.first} is beyond the end of {partition}, {state.end}"
         raise ApiError("position_lost", f"from: {problem}; it is a position of another log, or this one was replaced")
 
 
 async def _is_expected(context: Context, partition: str, stream: str) -> bool:
-    """Return whether a stream that does not exist yet is that of losses, a decoder, a session or a participant."""
+    """Return whether a stream that does not exist yet can be expected to appear.
+
+    That is true of the loss stream, a decoder's output, a session's order stream and a participant's user stream.
+    """
     venue = context.venue
     if stream == LOSS_STREAM:
         return True
@@ -166,7 +170,7 @@ async def _read_page(
         is_administrator=token is None or token.role == "administrator",
     )
     page = await context.streams.read_page(context.who, query, since)
-    context.authorize()  # it may have waited for its turn
+    context.authorize()  # check again: the token may have been revoked while the read was queued
     return page
 
 
@@ -209,9 +213,10 @@ def _find_projection(venue: Venue, partition: str, stream: str) -> ProjectionEnt
 
 
 def list_needed_pairs(venue: Venue, partition: str, stream: str) -> list[tuple[str, str]]:
-    """Return the kind and input of each decoder without which records are missing in a stream, or in the partition.
+    """Return the kind and the input partition of each decoder that must run for a stream to be complete.
 
-    The ledger's transactions also need the decoders that bring the trades into its partition.
+    An empty `stream` stands for the whole partition. The ledger's transactions also depend on the decoders that bring
+    trades into the clearing partition.
     """
     specs, pairs = venue.decoders, venue.decoder_pairs
     if not stream:
