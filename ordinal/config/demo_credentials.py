@@ -145,7 +145,8 @@ def _find_demo_passwords(hashes: Mapping[str, str]) -> list[str]:
     distinct = dict.fromkeys(filter(None, hashes.values()))
     found = {text for text in distinct if not _PUBLISHED_SALTS.isdisjoint(text.split("$"))}
     others = [text for text in distinct if text not in found]
-    if len(others) > _VERIFIED_HASHES:  # the oldest and the newest entries are the likeliest to be left from a trial
+    # Too many to test them all. The oldest and the newest entries are the likeliest to be left over from a trial.
+    if len(others) > _VERIFIED_HASHES:
         others = others[: _VERIFIED_HASHES // 2] + others[-_VERIFIED_HASHES // 2 :]
     with ThreadPoolExecutor(2) as pool:
         found.update(text for text, is_demo in zip(others, pool.map(_is_demo_hash, others), strict=True) if is_demo)

@@ -77,7 +77,7 @@ class UpdateReader:
     def read_one(
         self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool = False
     ) -> _Table | None:
-        """Return the entity that takes the place of `old`, if it is valid. Its problems start with `key`."""
+        """Return the entity that replaces `old`. If it is invalid, return None and add its problems under `key`."""
         try:
             return self._read(model, key, old, table, merges)
         except InvalidKeysError as error:

@@ -42,7 +42,8 @@ async def read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncI
     """
     state = await peer.fetch_state(partition, (STREAM,))
     end = state.stream_ends.get(STREAM, 0)
-    # A lower bound for the search: since the cause, the tape cannot have grown by more records than its partition.
+    # Compute a lower bound for the search. The partition has gained `state.end - cause` records since the cause, so the
+    # tape has gained at most that many.
     first = max(0, end - (state.end - cause))
     search = LogSearch(first, end)
     for position in search:
