@@ -8,13 +8,17 @@ import msgspec
 from exchange.records.codec import MAX_INT, MAX_SCALE
 
 MAX_AMOUNT = 2**127 - 1
-"""The largest magnitude: the signed 128-bit range without -2**127, so that every amount can be negated."""
+"""The largest magnitude of an amount. The signed 128-bit value -2**127 is excluded, because it cannot be negated."""
 
 EXACT_DECIMALS = 2 * MAX_SCALE
-"""An exact amount is an integer with this many decimal places, which can represent any price times any quantity."""
+"""The number of decimal places of an *exact amount*.
+
+An exact amount is an integer in units of 10**-36. That is fine enough for any price times any quantity, so it is never
+rounded. 10.50 is 1050 * 10**34, whatever the asset's scale.
+"""
 
 EXACT_UNITS: tuple[int, ...] = tuple(10 ** (EXACT_DECIMALS - decimals) for decimals in range(EXACT_DECIMALS + 1))
-"""By a number of decimal places, the last of them as an exact amount. `EXACT_UNITS[scale]` is one minor unit."""
+"""`EXACT_UNITS[n]` is 10**-n as an exact amount. So `EXACT_UNITS[scale]` is one minor unit of an asset."""
 
 EXACT = Context(prec=200)
 """A decimal context with enough digits for the product of any amount and any price."""
@@ -32,7 +36,7 @@ InputAmount = int | Annotated[str, msgspec.Meta(pattern=r"\A-?[1-9][0-9]{0,39}\Z
 """An Amount in an input record. Decoding checks that `int()` can read it; the transactor checks its range."""
 
 WideAmount = int | Annotated[str, msgspec.Meta(pattern=r"\A-?[1-9][0-9]{0,149}\Z")]
-"""An InputAmount that has room for any price times any quantity, even as an exact amount."""
+"""Like InputAmount, but with up to 150 digits. That is enough for any price times any quantity, as an exact amount."""
 
 
 def pack_amount(amount: int) -> Amount:

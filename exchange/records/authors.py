@@ -1,9 +1,9 @@
-"""The author of a record, which its field `who` stores.
+"""The author of a record, which is stored in the record's field `who`.
 
-The venue derives `who` from the caller's credentials, so no caller can choose its origin or its name. A comment after
-the name, such as `(sudo ana)`, is only the caller's claim.
+The venue derives `who` from the caller's credentials, so a caller cannot forge the origin or the name. The name may be
+followed by a comment, such as `(sudo ana)`. The caller supplies that comment, and the venue does not verify it.
 
-`Author.decode` is the one place that reads it. The field `why` is free text, on which no code may depend.
+Only `Author.decode` parses `who`. The field `why` is free text, and no code may depend on it.
 """
 
 from dataclasses import dataclass
@@ -16,7 +16,7 @@ class Origin(StrEnum):
     CONFIG = "config"
     """A start of the venue, from the config and the credentials file."""
     SANDBOX = "sandbox"
-    """A sandbox, for a client's first use or for a rule."""
+    """A sandbox. It writes reference data when a client first uses a name, or when a sandbox rule requires it."""
     JOINING = "joining"
     """The venue, for someone who has the join code."""
     USER = "user"
@@ -34,7 +34,7 @@ class Author:
 
     @classmethod
     def decode(cls, who: str) -> "Author":
-        """Read a record's `who`: `ORIGIN` or `ORIGIN:NAME`, which a space and a comment may follow."""
+        """Parse a record's `who`, which is `ORIGIN` or `ORIGIN:NAME`. Ignore any comment after a space."""
         origin, _, name = remove_comment(who).partition(":")
         try:
             return cls(Origin(origin), name)

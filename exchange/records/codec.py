@@ -11,15 +11,15 @@ import msgspec
 from exchange.records.kinds import Kind
 
 MAX_INT = 2**63 - 1
-"""The largest int in a record, except for a Notional, so that readers can use signed 64-bit integers."""
+"""The largest integer in a record, so that readers can use signed 64-bit integers. Only a Notional may be larger."""
 
 MAX_SCALE = 18
 """The most decimal places of a number: 10**18 is the largest power of ten that fits in a record."""
 
 MAX_PAYLOAD_BYTES = 65_536
-"""The maximum size of an input payload. A larger one is rejected undecoded, which also bounds every text field.
+"""The maximum size of an input payload. A larger payload is rejected without being decoded.
 
-The largest payloads list the accounts of a drop-copy scope, which may number thousands.
+This also bounds every text field. The limit leaves room for a drop-copy scope with thousands of accounts.
 """
 
 _Record = TypeVar("_Record")
@@ -43,10 +43,10 @@ class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unk
 
 
 class Options(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """The base of a record's optional settings, encoded as a map without the fields that are left at their defaults.
+    """The base of a record's optional settings. They are encoded as a map that omits the fields with default values.
 
-    Adding a field keeps old records readable and changes no bytes of records that do not set it. Field names and
-    defaults are part of the stored format and must never change.
+    A new field can therefore be added safely: old records stay readable, and a record that does not set the field keeps
+    the same bytes. Field names and defaults are part of the stored format and must never change.
     """
 
 
@@ -65,7 +65,8 @@ encode: Callable[[Payload | Sequence[object]], bytes] = msgspec.msgpack.Encoder(
 
 
 def encode_prefix(schema: type[Payload]) -> bytes:
-    """Return the bytes that every record of a schema begins with. A reader can skip such records undecoded."""
+    """Return the bytes that every record of a schema begins with, so that a reader can recognize it without decoding.
+    """
     fields = len(schema.__struct_fields__)
     return encode([schema.__struct_config__.tag, *[None] * fields])[:-fields]
 

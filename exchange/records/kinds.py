@@ -4,7 +4,8 @@ from enum import IntEnum
 
 
 class Kind(IntEnum):
-    """First field of every payload; the empty payload is TICK."""
+    """A record's kind, which is the first field of its payload. A clock tick has an empty payload, and counts as TICK.
+    """
 
     STREAM_BOUND = 1
     STREAM_OWNED = 2

@@ -18,7 +18,7 @@ CLEARING = "clearing"
 """Holds the ledger's operations and transactions. A venue has it only if the config declares it."""
 
 ALL_PARTICIPANTS = "*"
-"""Replaces the participant name in the stream shared by a whole user partition. Not a valid participant name."""
+"""Used in place of a participant's name, for a stream that a whole user partition shares: `sym-1/*`."""
 
 VENUE_PARTITIONS = (COMMAND, STATE, SESSION)
 """The built-in partitions. They have no clock ticks and may be idle for hours."""
@@ -33,7 +33,7 @@ class Ticks(Enum):
 
 
 class PartitionKind(Enum):
-    """The kinds of partition. A config selects the kind by the partition's name, which only this class interprets.
+    """The kinds of partition. A partition's name determines its kind, and only this class interprets the name.
 
     `naming` lists the allowed names, in which N is a number from 1 to 9999.
     """
@@ -60,13 +60,13 @@ class PartitionKind(Enum):
 
 
 def has_consumers(partition: str) -> bool:
-    """Return whether consumers may read a partition, and so remember its positions.
+    """Return whether external consumers may read a partition. They may then have stored positions of it.
 
-    The built-in ones hold tokens, passwords, FIX messages and snapshots.
+    The built-in partitions are closed to consumers, because they hold tokens, passwords, FIX messages and snapshots.
     """
     return PartitionKind.of(partition) not in (None, PartitionKind.BUILT_IN)
 
 
 def select_by_ticks(partitions: Iterable[str], ticks: Ticks) -> tuple[str, ...]:
-    """Return the partitions that clock ticks reach in the given way, in the given order."""
+    """Return the partitions that receive clock ticks in the way given by `ticks`. Their order is kept."""
     return tuple(name for name in partitions if (kind := PartitionKind.of(name)) is not None and kind.ticks is ticks)

@@ -10,13 +10,13 @@ from typing import NamedTuple, NewType
 from exchange.runtime.times import LogTimeNs
 
 Position = NewType("Position", int)
-"""A record's index in its partition: from 0, assigned once, and dense except for lost ranges."""
+"""A record's index in its partition. It counts from 0, is assigned once, and has no gaps except for lost ranges."""
 
 StreamPosition = NewType("StreamPosition", int)
-"""A record's index in its stream: from 0, dense."""
+"""A record's index in its stream. It counts from 0 and has no gaps."""
 
 End = NewType("End", int)
-"""One more than the last partition position: how many records a partition, or a level of it, holds."""
+"""One more than the last position of a partition, or than the last position that has reached some commit level."""
 
 StreamEnd = NewType("StreamEnd", int)
 """One more than the last stream position."""
@@ -25,7 +25,7 @@ Count = NewType("Count", int)
 """A number of records, as opposed to a position."""
 
 Epoch = NewType("Epoch", int)
-"""Identifies the range of a partition written by one appender. Counts from 1 and is never reused."""
+"""The number of an epoch: the range of a partition between two sequencer starts. Counts from 1 and is never reused."""
 
 
 Destination = tuple[str, str]
@@ -39,9 +39,10 @@ An output's stream position is the number of earlier outputs to that stream (arc
 
 
 def skip_lost(lost_ranges: Iterable[tuple[int, int]], position: int) -> Position:
-    """Return `position`, or the end of the half-open range that contains it.
+    """Return `position` or, if it is in a lost range, the first position after that range.
 
-    A lost range holds the positions that a partition skipped after an accepted loss. It has no records (decision 85).
+    A lost range is the positions [first, end) that a partition skipped after a data loss. It has no records (decision
+    85).
     """
     return Position(next((end for first, end in lost_ranges if first <= position < end), position))
 

@@ -1,6 +1,7 @@
-"""Tables: typed sets of keys that people write, in a config file or a request, and the one function that reads them.
+"""Tables of keys and values that people write, in a config file or a request, and their validation by `read_table`.
 
-The `description` in a field's annotation says what is allowed. It appears in error messages and in OpenAPI documents.
+Each kind of table is a struct with one field per key. The `description` in a field's annotation says which values are
+allowed. It appears in error messages and in OpenAPI documents.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -18,13 +19,16 @@ ACCEPTS_DATE_TIME = Meta(extra={"accepts_date_time": True})
 """Marks a field of RFC 3339 text that may also be written as a date-time of TOML, without quotes."""
 
 LISTED_PROBLEMS = 100
-"""The most problems that an error describes. A small request could otherwise cause a very large reply."""
+"""The maximum number of problems that one error lists. Otherwise a small request could cause a very large reply."""
 
 _LONGEST_VALUE = 60
 
 
 class Problem(NamedTuple):
-    """What is wrong with a key, and what is allowed. A conflict is a valid value that the venue's state rules out."""
+    """An invalid key, with a message that says what is wrong and what is allowed.
+
+    `is_conflict` means that the value is valid in itself, but the venue's current state does not allow it.
+    """
 
     key: str
     message: str
@@ -32,7 +36,7 @@ class Problem(NamedTuple):
 
 
 class InvalidKeysError(ValueError):
-    """One or more keys are invalid. The message describes the first of the `problems`."""
+    """One or more keys are invalid. The message lists up to LISTED_PROBLEMS of the `problems`."""
 
     def __init__(self, problems: Iterable[Problem]) -> None:
         self.problems = tuple(problems)
@@ -43,9 +47,10 @@ class InvalidKeysError(ValueError):
 
 
 class Table(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The base of all tables, which are encoded as maps without the keys that are left at their defaults.
+    """The base of all tables. A table is encoded as a map that omits the keys with default values.
 
-    A table that breaks a rule of `find_problems` cannot be constructed, and so cannot be decoded from a record either.
+    The constructor raises InvalidKeysError if `find_problems` finds any. So an invalid table cannot be decoded from a
+    record either.
     """
 
     def __post_init__(self) -> None:
@@ -117,7 +122,7 @@ def _describe(part: Any) -> str | None:
 def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
     """Build a table from untrusted values. Raises InvalidKeysError with the keys that are unknown, missing or invalid.
 
-    The rules of `find_problems` are checked once all keys are valid by themselves.
+    The table's `find_problems` runs only if each key is valid on its own.
     """
     return model(**_read_keys(model, values))
 
@@ -140,7 +145,8 @@ def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: boo
         except (msgspec.ValidationError, UnicodeError):
             problems.append(not_allowed(name, _find_culprit(key, given), key.allowed))
         else:
-            if value != key.default:  # msgspec omits a default by identity, so an equal value would be encoded
+            # Leave out a value that equals the default. msgspec compares by identity, and would encode it.
+            if value != key.default:
                 read[name] = value
     unknown = islice((name for name in values if name not in keys), LISTED_PROBLEMS + 1)
     problems += (Problem(name, f"no such key; allowed: {', '.join(keys)}") for name in unknown)
@@ -152,7 +158,8 @@ def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: boo
 def merge_patch(model: type[Table], values: Mapping[str, Any], patch: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values of a table after a JSON merge patch (RFC 7396), for `read_table`.
 
-    A null removes a key or an entry of a map. The null of an unknown key stays, so that a misspelling is rejected.
+    A null removes a key or an entry of a map. An unknown key is kept even if its value is null, so that `read_table`
+    rejects a misspelled key.
     """
     keys, merged = list_keys(model), dict(values)
     for name, value in patch.items():
@@ -171,8 +178,9 @@ def merge_patch(model: type[Table], values: Mapping[str, Any], patch: Mapping[st
 def read_row(model: type[Table], cells: Mapping[str, str]) -> dict[str, Any]:
     """Convert the cells of a CSV row, by column name, to a merge patch. Raises InvalidKeysError for an invalid cell.
 
-    An empty cell is a null, the items of a list are separated by spaces, and a key of a nested table or of a map has a
-    column such as `identifiers.isin` or `credit_lines.USD`.
+    - An empty cell is a null.
+    - The items of a list are separated by spaces.
+    - Each key of a nested table or map has its own column, such as `identifiers.isin` or `credit_lines.USD`.
     """
     keys = list_keys(model)
     values: dict[str, object] = {}
@@ -195,7 +203,7 @@ def _parse_cell(key: Key, text: str) -> object:
     try:
         return msgspec.convert(value, key.annotation, strict=False)
     except (msgspec.ValidationError, UnicodeError):
-        return value  # which read_table rejects
+        return value  # read_table will report the invalid value
 
 
 def _read_value(key: Key, value: object) -> object:
@@ -205,7 +213,7 @@ def _read_value(key: Key, value: object) -> object:
         value = {name: str(each) if type(each) is int else each for name, each in value.items()}
     converted = msgspec.convert(str(value) if key.accepts_integer and type(value) is int else value, key.annotation)
     if isinstance(converted, str):
-        converted.encode()  # a command line can have surrogates, which no record can hold
+        converted.encode()  # raises for lone surrogates, which a command line can contain but a record cannot
     return converted
 
 
@@ -227,7 +235,7 @@ def _is_valid(key: Key, value: object) -> bool:
 
 
 def not_allowed(key: str, value: object, allowed: str) -> Problem:
-    """Build the problem of a value that is not one of those that `allowed` describes."""
+    """Return the Problem for a value that is not allowed. `allowed` describes the valid values."""
     return Problem(key, f"{format_value(value)} is not allowed; allowed: {allowed}")
 
 

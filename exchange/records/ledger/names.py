@@ -17,12 +17,15 @@ ROUNDING = "@rounding"
 """Takes the difference between what one side of a trade pays and the other receives, after rounding."""
 
 SETTLEMENT = "@settlement"
-"""The other side of each converted position while a contract is settled. It is opened on first use, and ends at 0."""
+"""The account that takes the other side when a settled contract's positions are converted to cash.
+
+It is opened on first use. Its balances return to 0 once all positions are converted.
+"""
 
 SYSTEM_ACCOUNTS = (EXTERNAL, FEES, ROUNDING)
 
 RESERVED_ACCOUNTS = (EXTERNAL, ROUNDING, SETTLEMENT)
-"""The accounts that may be negative, and that no submitter may therefore name."""
+"""The accounts whose balances may be negative without limit. A submitter may therefore not use them in an operation."""
 
 MAX_TEXT_LENGTH = 128
 
@@ -30,19 +33,22 @@ Text = Annotated[str, msgspec.Meta(max_length=MAX_TEXT_LENGTH)]
 """A name or reference in an input record."""
 
 NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
-"""The names that a submitter may create. Participants and symbols keep the names that they have in the market."""
+"""The pattern of a name that a submitter may create. It does not apply to the names of participants and symbols."""
 
 ASSET_PATTERN = f"{NAME_PATTERN}|{SYMBOL_PATTERN}"
-"""The assets that a submitter may define, which include those that an instrument will have."""
+"""The pattern of an asset that a submitter may define. It allows symbols too, for the assets of future instruments."""
 
 UNIX_USERS = "user:"
-"""The prefix of a submitter that is a Unix user. It also names the shared set of references."""
+"""The prefix of the name of a submitter that is a Unix user, as in `user:ana`.
+
+All Unix users share one set of references, and the deduplication window stores that set under this prefix.
+"""
 
 OPERATIONS_PREFIX = "operations/"
 TRADES_PREFIX = "trades/"
 TRANSACTIONS = "transactions"
 TRANSACTOR = "transactor"
-"""The kind of the decoder that writes TRANSACTIONS, which is part of the names of its checkpoint streams."""
+"""The kind of the decoder that writes TRANSACTIONS. The names of its checkpoint streams contain this kind."""
 
 
 def is_valid_name(name: str, pattern: str = NAME_PATTERN) -> bool:

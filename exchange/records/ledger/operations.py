@@ -16,7 +16,7 @@ from exchange.records.trading.reference_data import InstrumentSet, LimitSet, Par
 from exchange.runtime.times import DAY_S, UtcNs
 
 MAX_BINARY_BYTES = 60 * 1024
-"""Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""
+"""The maximum size of a WebAssembly binary. It leaves room for the rest of the Submission within MAX_PAYLOAD_BYTES."""
 
 MAX_ARGUMENTS = 16
 
@@ -64,7 +64,11 @@ class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
 
 
 class FreezeAccount(Payload, frozen=True, tag=Kind.FREEZE_ACCOUNT.value):
-    """Rejects the later submissions that would debit or credit an account. Its trades are still booked."""
+    """Freezes an account, so that later submissions that would move its funds are rejected. Its trades are still
+    booked.
+
+    From the rules of release 1.2 on, it can still receive deposits.
+    """
 
     account: Text
 
@@ -140,10 +144,11 @@ class Leg(NamedTuple):
 
 
 class Reversal(Payload, frozen=True, tag=Kind.REVERSAL.value):
-    """Books the opposite of an earlier transaction's `legs`, at most once.
+    """Books the opposite of an earlier transaction. A transaction can be reversed only once.
 
-    The transactor keeps no history, so the ledger service reads the committed transaction and supplies its legs (see
-    `Transaction.reversal`). They are empty if it cannot be reversed. Deduplication compares only the id.
+    `transaction` is the id of the original, and `legs` are its entries. The transactor keeps no history, so the ledger
+    service reads the original from the log and fills in `legs` (see `Transaction.reversal`). `legs` is empty if the
+    original cannot be reversed. Deduplication compares only the id, and ignores `legs`.
     """
 
     transaction: Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -166,9 +171,10 @@ ForcibleOperation = Withdrawal | Transfer | PostHold | Reversal
 
 
 class Forced(Payload, frozen=True, tag=Kind.FORCED.value):
-    """Executes an operation although the account that it debits is overdrawn or frozen.
+    """Executes an operation even if the account that it debits is overdrawn or frozen.
 
-    Only the reversal of a deposit can be forced, and it needs no funds. The other operations still do.
+    A withdrawal, a transfer or the posting of a hold still needs sufficient funds. A reversal can be forced only if it
+    reverses a deposit, and may then overdraw the account.
     """
 
     operation: ForcibleOperation
@@ -182,9 +188,10 @@ Operation = SingleOperation | Chain | Forced
 class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
     """A record of an `operations/<process>` stream. It may not exceed MAX_PAYLOAD_BYTES.
 
-    `submitter` is the name of a token, or `user:NAME` for a Unix user. `reference` is the idempotency key, and an empty
-    one disables deduplication. Each token has its own references. All Unix users share theirs, so that one operator can
-    safely repeat the command of another. `memo` is only copied to the transaction.
+    - `reference`: the idempotency key. If it is empty, the operation is not deduplicated. Each token has its own set of
+      references. All Unix users share one set, so that an operator can safely repeat a colleague's command.
+    - `submitter`: the name of a token, or `user:NAME` for a Unix user.
+    - `memo`: free text, which is only copied to the transaction.
     """
 
     operation: Operation
@@ -196,11 +203,14 @@ class Submission(Payload, frozen=True, tag=Kind.SUBMISSION.value):
 class SubmissionOptions(Options, frozen=True):
     """The optional settings of a submission.
 
-    - `created_at`: when the submitter first sent the operation, in nanoseconds UTC. It is rejected if its reference
-      may have been forgotten since then. Deduplication does not compare this time.
-    - `shared`: the reference also belongs to the set that the Unix users and some tokens share.
-    - `has_more`: more operations of the same request follow, which this one must not make too old.
-    - `in_order`: a freeze waits for the earlier operations on its account, because its own request has one.
+    - `created_at`: when the submitter first sent the operation, in nanoseconds UTC. If the ledger has forgotten
+      references from that time, it cannot recognize a retry, and rejects the operation. Deduplication does not compare
+      this time.
+    - `shared`: the reference is also entered in the shared set of references, which the Unix users and some tokens use.
+    - `has_more`: more operations of the same request follow. The ledger then keeps its recent references a little
+      longer, so that those operations are not rejected as too old.
+    - `in_order`: a freeze waits for the earlier operations on its account instead of overtaking them. This is set if
+      one of those operations is in the same request as the freeze.
     """
 
     created_at: Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)] | None = None
@@ -213,7 +223,7 @@ NO_OPTIONS = SubmissionOptions()
 
 
 class SubmissionWithOptions(Submission, frozen=True, tag=Kind.SUBMISSION_WITH_OPTIONS.value):
-    """A Submission with optional settings. It is written only under the rules of release 1.1."""
+    """A Submission with optional settings. It is written only from the rules of release 1.1 on."""
 
     options: SubmissionOptions = NO_OPTIONS
 
@@ -224,9 +234,10 @@ def read_options(submission: Submission) -> SubmissionOptions:
 
 
 LedgerRefdata = DefineAsset | LimitSet | ParticipantSet | InstrumentSet
-"""The records of the `refdata` stream. Only cash-settled instruments are among them.
+"""A record of the clearing partition's `refdata` stream.
 
-A LimitSet names a field of LedgerLimits, or `remembered_trades`.
+An InstrumentSet is there only for a cash-settled instrument. A LimitSet names a field of LedgerLimits,
+`remembered_trades` or `rules`.
 """
 
 decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission | SubmissionWithOptions).decode

@@ -22,12 +22,14 @@ class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
 
 
 class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
-    """The participant `buyer` bought from `seller`. Missing accounts and assets are created.
+    """The participant `buyer` bought from `seller`. The ledger creates any accounts and assets that are missing.
 
-    `cause`, `number` and `transact_time` are those of the Trade on the tape. The exact quantity of `base` is
-    `quantity / 10**quantity_decimals`, and the exact price in `quote` is `price / 10**price_decimals`. In an auction,
-    both sides are makers, and `buyer_is_maker` is True. Each side pays the rate fee `fee / 10**fee_decimals` in
-    `quote`, or receives it if that is negative.
+    - `cause`, `number` and `transact_time` are those of the Trade on the tape.
+    - The quantity is `quantity / 10**quantity_decimals` of the asset `base`.
+    - The price is `price / 10**price_decimals`, in the asset `quote`.
+    - The buyer pays a fee of `buyer_fee / 10**fee_decimals` in `quote`, and likewise the seller. A negative fee is a
+      rebate. The matcher has computed these from the fee rates.
+    - In an auction, both sides count as makers, and `buyer_is_maker` is True.
     """
 
     cause: int
@@ -50,17 +52,20 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
 
     @property
     def exact_quantity(self) -> int:
-        """What the seller delivers of `base`, as an exact amount."""
+        """The quantity of `base` that the seller delivers, as an exact amount."""
         return to_exact(int(self.quantity), self.quantity_decimals)
 
     @property
     def exact_cash(self) -> int:
-        """What the buyer pays of `quote`, as an exact amount."""
+        """The amount of `quote` that the buyer pays, as an exact amount."""
         return to_exact(int(self.price) * int(self.quantity), self.price_decimals + self.quantity_decimals)
 
 
 class TradeBusted(TradeExecuted, frozen=True, tag=Kind.TRADE_BUSTED.value):
-    """Reverses the entries and fees of the trade with this `cause` and `number`. The fields hold its last terms."""
+    """Reverses the entries and fees of the trade with this `cause` and `number`.
+
+    The other fields describe the trade as it was just before the bust.
+    """
 
 
 class TradeCorrected(TradeExecuted, frozen=True, tag=Kind.TRADE_CORRECTED.value):
@@ -88,9 +93,10 @@ class ConvertPositions(Payload, frozen=True, tag=Kind.CONVERT_POSITIONS.value):
 
 
 class Contract(Payload, frozen=True, tag=Kind.CONTRACT.value):
-    """An effect: `asset` is a cash-settled contract, which only trades and its settlement may move.
+    """An effect: `asset` is a cash-settled contract. Only trades and its settlement may change positions in it.
 
-    `settlement` is None while it trades. `has_positions` is whether any remain to be converted after that.
+    `settlement` is None until the contract is settled. From then on, `has_positions` is whether any positions remain to
+    be converted to cash.
     """
 
     asset: str
@@ -100,16 +106,20 @@ class Contract(Payload, frozen=True, tag=Kind.CONTRACT.value):
 
 
 class MaxPriceSet(Payload, frozen=True, tag=Kind.MAX_PRICE_SET.value):
-    """An effect: the contract `asset` is collateralized. One minor unit pays at most the exact amount `payout`."""
+    """An effect: the contract `asset` is collateralized.
+
+    `payout` is the most that one minor unit of the contract can pay at settlement, as an exact amount.
+    """
 
     asset: str
     payout: Amount
 
 
 class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
-    """An effect: the exact sum of an account's trades in an asset exceeds the sum of their entries by `amount`.
+    """An effect: sets the fraction of a minor unit by which an account's exact balance exceeds its booked balance.
 
-    This is an exact amount, and less than one minor unit.
+    A trade can be worth a fraction of a minor unit. The ledger rounds the balance down, and carries the fraction
+    forward to the next trade. `amount` is that fraction, as an exact amount.
     """
 
     account: str

@@ -1,8 +1,9 @@
 """The `transactions` stream: the output of the transactor.
 
-Every input record except a clock tick yields exactly one Transaction. They are in the order of their stream, except
-that a submission which waits for funds may be overtaken. The transactor adds its own transactions for expired holds,
-credit budgets and the positions in a settled contract.
+Every input record except a clock tick yields exactly one Transaction. The transactions of one input stream keep the
+order of that stream, except that later submissions may overtake a submission that waits for funds. The transactor also
+adds transactions of its own: to expire holds, to adjust credit budgets, and to convert the positions in a settled
+contract.
 """
 
 from collections.abc import Callable
@@ -38,15 +39,15 @@ from exchange.records.trading.ids import format_trade_id
 from exchange.runtime.times import UtcNs
 
 OWN_SOURCE = "transactor"
-"""The `source` of the transactions that adjust budgets or convert positions, which have no input record.
+"""The `source` of a transaction that has no input record, because it adjusts budgets or converts positions.
 
-Their `source_position` is the partition position of the record after which they were made.
+Its `source_position` is the partition position of the record that the transactor was processing at the time.
 """
 
 ENTRIES_BEFORE_FEES = 4
 MAX_ENTRIES = 256
 MAX_TRANSACTION_BYTES = 128 * 1024
-"""It must fit in the streams' `record_bytes`."""
+"""The maximum size of an encoded transaction. It must not exceed the streams' limit `record_bytes`."""
 
 
 class Status(IntEnum):
@@ -65,7 +66,7 @@ class Status(IntEnum):
     REFERENCE_CONFLICT = 3
     """The reference was used for a different operation."""
     TOO_OLD = 5
-    """References from the time `created_at` have been forgotten, so the operation may have been executed already."""
+    """The ledger has forgotten references as old as `created_at`, so it cannot tell whether this is a retry."""
     CREATED_IN_FUTURE = 6
     """`created_at` is more than a minute ahead of venue time."""
     QUARANTINED = 4
@@ -98,7 +99,8 @@ class Status(IntEnum):
 
     UNKNOWN_TRANSACTION = 30
     NOT_REVERSIBLE = 31
-    """The transaction moved nothing or is a trade, or the reversal is forced and the transaction is no deposit."""
+    """The original transaction moved nothing or is a trade. Or the reversal is forced, and the original is no deposit.
+    """
     TOO_OLD_TO_REVERSE = 32
     """The ledger no longer remembers whether the transaction was reversed."""
     ALREADY_REVERSED = 33
@@ -111,9 +113,9 @@ class Status(IntEnum):
     """The function returned a non-zero status."""
 
     ACCOUNT_FROZEN = 49
-    """The operation would debit a frozen account, credit one from another account, or place a hold from or for one."""
+    """The operation would debit a frozen account, transfer funds to it, or place a hold from it or for it."""
     LIMIT_EXCEEDED = 50
-    """A table of the ledger is full, or the transaction is too large. Its size is checked last."""
+    """A table of the ledger is full, or the transaction is too large. The size is checked after all other rules."""
     UNBALANCED = 51
     """The entries do not sum to zero in every asset."""
     INSUFFICIENT_FUNDS = 52
@@ -121,16 +123,16 @@ class Status(IntEnum):
     OVERFLOW = 53
     """An amount or a balance would leave the 128-bit range."""
     ACCOUNT_OVERDRAWN = 54
-    """The operation would take or hold funds of a credit-checked participant that is beyond its line in any asset."""
+    """The operation would take or hold funds of a participant that is beyond its credit line in any asset."""
 
 
 class AlertReason(IntEnum):
     """Why a transaction needs the operator's attention."""
 
     OVERDRAFT = 1
-    """A trade, a settlement, a forced reversal or a change of a participant has left a balance beyond its line."""
+    """A balance has gone beyond its credit line, through a trade, a settlement, a forced reversal or new settings."""
     OUT_OF_RANGE = 2
-    """An amount or a balance is outside the 128-bit range. It is still exact."""
+    """An amount or a balance is outside the 128-bit range. The ledger has still booked it without loss of precision."""
     FEE_FAILED = 4
     """The fee function failed, so the trade was booked without fees."""
     NOT_BOOKED = 5
@@ -167,8 +169,8 @@ class FunctionRun(NamedTuple):
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """A change of one balance. `amount` is added to the total, and is 0 if only the amount held changes.
 
-    `total` and `held` are the resulting balance, in which `held` includes any collateral. `previous` is the id of the
-    last earlier transaction with an entry for the account, in any asset, or 0 if there is none.
+    `total` and `held` are the resulting balance. `held` includes any collateral. `previous` is the id of the account's
+    previous transaction with an entry in any asset, or 0 if there is none.
     """
 
     account: str
@@ -200,7 +202,7 @@ class FreezeChanged(Payload, frozen=True, tag=Kind.FREEZE_CHANGED.value):
 
 
 class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
-    """A hold was placed. `expires_at` is in nanoseconds UTC, `timeout_s` after it was placed; 0 means never."""
+    """A hold was placed. It expires `timeout_s` seconds later, at `expires_at` in nanoseconds UTC. 0 means never."""
 
     name: str
     source: str
@@ -244,7 +246,7 @@ Effect = (
 
 
 class ExpireHold(Payload, frozen=True, tag=Kind.EXPIRE_HOLD.value):
-    """The operation of a transaction that a clock tick caused."""
+    """The operation of a transaction that releases an expired hold. A clock tick causes it."""
 
     hold: str
 
@@ -263,7 +265,7 @@ class Details(Options, frozen=True):
 
     - `effects`: applied in order, before the entries.
     - `functions`: the binaries that ran, even if the transaction was rejected.
-    - `previous_alert`: if there are alerts, the id of the last earlier transaction with alerts, or 0.
+    - `previous_alert`: the id of the previous transaction with alerts, or 0. It is set only if this one has alerts.
     - `text`: explains a reject.
     - `failed_index`: the rejected operation of a chain, counted from 0.
     - `first_id`, `first_status`: the transaction that first used the reference, for DUPLICATE and REFERENCE_CONFLICT.
@@ -302,14 +304,17 @@ AnyOperation = (
 class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     """The whole outcome of one operation. Unless the status is OK, it has no entries and no effects.
 
-    `id` is one more than the previous one, except that the transaction of a RecordsLost has its `next_id`. `source` and
-    `source_position` are the input record's stream and stream position, and `time` is its sequencing time in
-    nanoseconds UTC. `operation` is None if the input was not decoded. `previous_use` is set only for the first use of
-    a reference, and is the id of the last earlier one in the same hash bucket, or 0 (decision 54).
+    - `id` is one more than the previous id. After a data loss, it jumps to the `next_id` of the RecordsLost.
+    - `time` is the sequencing time of the input record, in nanoseconds UTC.
+    - `source` and `source_position` are the stream and the stream position of the input record.
+    - `operation` is None if the input record was not decoded.
+    - `previous_use` links the transactions for a lookup by reference (decision 54). It is set only if this transaction
+      is the first use of its reference. It is the id of the previous such transaction whose reference is in the same
+      hash bucket, or 0.
 
-    A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote.
-    Entries of `@rounding` follow if those do not sum to zero, and any further entries are fees. A bust has the same
-    order. A correction has four reversed entries, four new ones, `@rounding`, the reversed fees and the new fees.
+    A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote. If
+    those do not sum to zero, entries of `@rounding` follow. Any further entries are fees. A bust has the same order. A
+    correction has four reversed entries, four new ones, `@rounding`, the reversed fees and the new fees.
     """
 
     id: int
@@ -333,7 +338,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     @property
     def has_shared_reference(self) -> bool:
-        """Whether it has a reference in the set that the Unix users and some tokens share."""
+        """Whether the transaction's reference is in the shared set, which the Unix users and some tokens use."""
         return bool(self.reference) and (self.details.shared or self.submitter.startswith(UNIX_USERS))
 
     def is_fee(self, index: int) -> bool:
@@ -343,13 +348,16 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
         return index >= count_entries_before_fees(self.operation) and self.entries[index].account != ROUNDING
 
     def reversal(self) -> Reversal:
-        """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""
+        """Return the operation that reverses this transaction.
+
+        A trade or a conversion of positions cannot be reversed, so the result then has no legs. A trade needs a bust.
+        """
         entries = () if isinstance(self.operation, TradeExecuted | ConvertPositions) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
 
 
 def count_entries_before_fees(trade: TradeExecuted) -> int:
-    """Return the number of entries of the buyer and the seller. Each later one is a fee, or belongs to `@rounding`."""
+    """Return the number of entries that exchange a trade's assets. Any later entries are fees or rounding."""
     return 2 * ENTRIES_BEFORE_FEES if type(trade) is TradeCorrected else ENTRIES_BEFORE_FEES
 
 

@@ -1,7 +1,7 @@
 """Decoder checkpoints: a cut, and the location of its snapshot in the state partition.
 
-Each replica has a checkpoint stream in the command partition. At start-up it reads that stream, whose last record is
-the latest checkpoint. Its snapshots are in a corresponding stream of the state partition.
+Each replica writes its checkpoints to its own stream in the command partition, and its snapshots to its own stream in
+the state partition. At start-up it reads its checkpoint stream, whose last record is the latest checkpoint.
 """
 
 from collections.abc import Callable
@@ -18,11 +18,17 @@ CHECKPOINTS_KEPT = 3
 """The number of checkpoints that stay usable per replica. Start-up tries them newest first."""
 
 LISTED_OUTPUTS = 16
-"""The most output streams that a new checkpoint record lists. Retention never removes that record."""
+"""The maximum number of output streams that a new Checkpoint record lists. Any others are listed in the snapshot.
+
+The record must stay small, because retention never removes it.
+"""
 
 
 class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The end of one output stream at a cut. Its records below `stream_end` are all below `partition_end`."""
+    """The end of one output stream at a cut.
+
+    The decoder had written `stream_end` records to `stream`. They all have partition positions below `partition_end`.
+    """
 
     partition: str
     stream: str
@@ -31,12 +37,13 @@ class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
-    """A durable cut with its snapshot: the decoder had applied `partition` up to `input_end` and written `outputs`.
+    """A durable cut with its snapshot: the decoder had read `partition` up to `input_end`, and had written `outputs`.
 
-    The snapshot's table of contents occupies `contents_pieces` records of the state stream, from `contents_position`.
-    Its parts precede it, from `first_part_position`. `digest` is the SHA-256 of the parts' names and digests, so equal
-    states have equal digests. From release 1.3 on, the ends of output streams after the first 16 may be in the
-    snapshot instead of in `outputs`.
+    The snapshot is in the replica's stream of the state partition. Its parts start at `first_part_position`. They are
+    followed by a table of contents, which starts at `contents_position` and is `contents_pieces` records long.
+
+    `digest` is the SHA-256 of the parts' names and digests, so equal states have equal digests. From release 1.3 on,
+    `outputs` may list only the first 16 output streams. The ends of the others are then in the snapshot.
     """
 
     decoder: str
@@ -44,7 +51,7 @@ class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
     tag: str
     version: str
     source_digest: str
-    """Provenance only: identifies the code of the process that took the checkpoint."""
+    """Identifies the code of the process that took the checkpoint. It is only for information."""
     input_end: int
     outputs: list[OutputEnd]
     first_part_position: int

@@ -14,7 +14,8 @@ STREAM = "operator"
 
 
 class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.value):
-    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it unprocessed."""
+    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it without processing it.
+    """
 
     decoder: str
     partition: str
@@ -31,7 +32,7 @@ class DecoderActivated(Payload, frozen=True, tag=Kind.DECODER_ACTIVATED.value):
     position: int
     version: str
     source_digest: str
-    """Provenance only: identifies the code of the process that activated the version."""
+    """Identifies the code of the process that activated the version. It is only for information."""
     who: str
     why: str
 
@@ -46,9 +47,11 @@ class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
 
 
 class FirstReleaseRetired(Payload, frozen=True, tag=Kind.FIRST_RELEASE_RETIRED.value):
-    """Keeps release 1.0, which cannot decode this record, from running or activating a decoder. It has no other effect.
+    """Stops release 1.0 from running or activating a decoder, which works because that release cannot decode the
+    record.
 
-    Later releases need no such record, because they check the venue's rules before an activation (decision 157).
+    The record has no other effect. Later releases do not need one like it, because they check the venue's rules before
+    an activation (decision 157).
     """
 
     who: str

@@ -1,6 +1,6 @@
 """The records about the log itself: the start of each epoch, and a loss or damage that the operator has accepted.
 
-A sequencer writes the first two at start-up, to the command partition's `epochs` stream.
+A sequencer writes EpochBegan and LossAccepted at start-up, to the command partition's `epochs` stream.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,7 +22,7 @@ DAMAGE_STREAM = "damage"
 
 
 class SurvivingStream(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A stream whose records of earlier epochs survived up to stream position `end`, exclusive."""
+    """How much of a stream survived from earlier epochs: its records below stream position `end`."""
 
     name: str
     end: int
@@ -48,10 +48,10 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
 
 
 class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
-    """Notifies the readers of a symbol, user or clearing partition of a LossAccepted (decision 85).
+    """Tells the readers of a symbol, user or clearing partition that records were lost (decision 85).
 
-    The partition is intact below position `first`, up to the sequencing time `intact_until` (0 if
-    nothing survived). Every identifier that the lost records can have used is below `next_id`.
+    The records below position `first` survived. They reach up to the sequencing time `intact_until`, which is 0 if
+    nothing survived. Any ID that the lost records may have used is below `next_id`.
     """
 
     who: str
@@ -68,15 +68,19 @@ _decode_loss_record = msgspec.msgpack.Decoder(RecordsLost | LossAccepted).decode
 
 
 def list_loss_records(partition: str, lost: RecordsLost) -> list[Payload]:
-    """Return what a loss appends to a partition's LOSS_STREAM. See `select_cursor_losses` for the second record."""
+    """Return the records to append to a partition's LOSS_STREAM after a loss.
+
+    A user partition also gets a LossAccepted. See `select_cursor_losses` for the reason.
+    """
     return [lost, LossAccepted(lost.who, lost.why)] if PartitionKind.USER.select([partition]) else [lost]
 
 
 def select_cursor_losses(payloads: Iterable[bytes]) -> list[RecordsLost]:
-    """Return the losses in a user partition's LOSS_STREAM that invalidate earlier cursors, oldest first.
+    """Return the losses in a user partition's LOSS_STREAM that invalidate earlier API cursors, oldest first.
 
-    They are those that a LossAccepted follows. Release 1.2 wrote none, and its cursors name no loss. If its losses
-    counted, an upgrade would reject every valid cursor of a venue that was once restored (decision 85).
+    A cursor names the latest loss, and is rejected if there has been a later one. But the cursors of release 1.2 name
+    no loss. In a venue that was restored under release 1.2, they would all be rejected after an upgrade. So a
+    RecordsLost counts only if a LossAccepted follows it, which release 1.2 did not write (decision 85).
     """
     pairs = pairwise(map(_decode_loss_record, payloads))
     return [lost for lost, following in pairs if isinstance(lost, RecordsLost) and isinstance(following, LossAccepted)]

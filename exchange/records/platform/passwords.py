@@ -17,7 +17,8 @@ STREAMS = "passwords/"
 class PasswordSet(Payload, frozen=True, tag=Kind.PASSWORD_SET.value):
     """Changes a FIX session's password. `password_hash` is an argon2 hash.
 
-    `replaces` identifies the password that the operator set. Once a SessionSet has another, this one is void.
+    `replaces` is a fingerprint of the password that the operator had set. If the operator sets another password with a
+    SessionSet, the fingerprint does not match, and this record is ignored.
     """
 
     session: str

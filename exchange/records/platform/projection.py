@@ -1,4 +1,7 @@
-"""The definition of a projection, and the records of its stream: a filtered, densely numbered subset of a partition."""
+"""The definition of a projection, and the records of its stream.
+
+A projection copies the records of a partition that match a filter to a stream of their own.
+"""
 
 from typing import NamedTuple
 
@@ -24,7 +27,7 @@ class ProjectionEntry(NamedTuple):
 
 
 def kind_of_projection(name: str) -> str:
-    """Return a projection's decoder kind. Each has its own, because each computes a different function."""
+    """Return a projection's decoder kind. Each projection is a kind of its own, because each has different output."""
     return f"projection.{name}"
 
 
@@ -47,7 +50,10 @@ class NotProjected(Payload, frozen=True, tag=Kind.NOT_PROJECTED.value):
 
 
 class InstrumentMoved(Payload, frozen=True, tag=Kind.INSTRUMENT_MOVED.value):
-    """`symbol` has left `partition` for `moved_to`. The projection lacks its records for as long as it stays away."""
+    """The instrument `symbol` has moved from `partition` to `moved_to`.
+
+    The projection gets no further records of this instrument, unless it moves back.
+    """
 
     partition: str
     symbol: str
@@ -55,14 +61,14 @@ class InstrumentMoved(Payload, frozen=True, tag=Kind.INSTRUMENT_MOVED.value):
 
 
 class FilterChanged(Payload, frozen=True, tag=Kind.FILTER_CHANGED.value):
-    """The projection was configured anew. The following records match the filter `key` = `value`."""
+    """The projection's config has changed. The following records match the filter `key` = `value`."""
 
     key: str
     value: str
 
 
 ProjectionRecord = Projected | NotProjected | InstrumentMoved | FilterChanged
-"""A record of a projection's stream. Each but Projected tells the reader that records may be missing."""
+"""A record of a projection's stream. All kinds except Projected warn the reader that records may be missing."""
 
 
 def projection_stream(partition: str, name: str) -> str:

@@ -15,7 +15,10 @@ from exchange.records.kinds import Kind
 from exchange.runtime.times import UtcNs
 
 STATE_EVERY = 256
-"""Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""
+"""A journal has a SessionState at every stream position that is a multiple of this number.
+
+A reader can therefore find the record for any MsgSeqNum in a few reads.
+"""
 
 
 class StateChangeReason(IntEnum):
@@ -32,7 +35,7 @@ class StateChangeReason(IntEnum):
     UPDATED = 5
     """A periodic or routine update, with no change of owner and no reset."""
     JUMPED = 6
-    """The previous owner's last records may be lost, so the new owner skipped every number it could have used."""
+    """The previous owner's last records may be lost, so the new owner skipped all MsgSeqNums that they could cover."""
 
 
 class JournalRange(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -45,23 +48,29 @@ class JournalRange(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     """The complete state of a session.
 
-    `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
-    `last_application`: the MsgSeqNum of the last outbound application message.
-    `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are durable in their partitions.
-    `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
-    `read`: the first unread position of each user stream.
-    `acked_read`: the value of `read` when `acked_seq_num` was sent.
-    `acked_position`: the journal position at which the unacknowledged messages start.
-    `poss_resend_below_position`: by user stream. Earlier reports may be duplicates and carry PossResend(97)=Y.
-    `poss_resend_below_cause`: the same, by symbol partition and position of the report's cause.
-    `requeued_range`: the journal records whose stored messages must be sent under new sequence numbers.
-    `applied_resets`: by cause (`Resets` in gateway/sessions/journal.py), the value below which resets have been
-    applied.
-    `announced_resets`: resets for which the member was logged out. The next owner applies them regardless of its clock.
-    `old_logons_from`: 0, or the lowest MsgSeqNum of a Logon that is answered with 141=Y because of a venue-side reset.
-    `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
-    `participant`: the owner of the session when the journal was written. Another owner must not see its messages.
-    `application_state`: opaque bytes that belong to `application`, the session's purpose. Empty for a new session.
+    - `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
+    - `last_application`: the MsgSeqNum of the last outbound application message.
+    - `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are durable in their partitions.
+    - `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
+    - `read`: the first unread position of each user stream.
+    - `acked_read`: the value of `read` when `acked_seq_num` was sent.
+    - `acked_position`: the journal position at which the unacknowledged messages start.
+    - `poss_resend_below_position`: a position for each user stream. Reports below it may have been sent before, and
+      carry PossResend(97)=Y.
+    - `poss_resend_below_cause`: a position for each symbol partition. Reports whose cause is below it carry
+      PossResend(97)=Y too.
+    - `requeued_range`: the journal records whose stored messages must be sent again under new sequence numbers.
+    - `applied_resets`: for each cause of sequence resets, one more than the number of the last reset that was applied.
+      See `Resets` in gateway/sessions/journal.py for the causes and their numbers.
+    - `announced_resets`: the resets for which the member has been logged out. The next owner applies them even if they
+      are not yet due by its own clock.
+    - `old_logons_from`: normally 0. It is set from a reset by the venue until the member uses the new numbers. A Logon
+      with at least this MsgSeqNum still uses the old numbers, and is answered with ResetSeqNumFlag(141)=Y.
+    - `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
+    - `participant`: the participant that had the session when this record was written. If the CompID is given to
+      another participant, that participant must not see the earlier messages.
+    - `application`: the session's purpose, such as order entry.
+    - `application_state`: opaque bytes that belong to that application. Empty for a new session.
     """
 
     reason: StateChangeReason
@@ -95,9 +104,10 @@ class AdministrativeRun(msgspec.Struct, array_like=True, frozen=True, gc=False, 
 
 
 class ReportRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1):
-    """Reports that a resend renders again from user stream `stream`, one per stream position.
+    """Reports that were sent from the user stream `stream`, one for each of its `positions`.
 
-    `replayed` marks a replay requested by a drop copy, which does not move read positions and is never requeued.
+    Their text is not stored: a resend renders them again from that stream. `replayed` means that a drop-copy client had
+    requested them as a replay. Such reports do not move the read positions, and are never requeued.
     """
 
     stream: str
@@ -112,7 +122,7 @@ class ReportRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1):
 
 
 class StoredRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=2):
-    """One message that cannot be rendered from any other record."""
+    """One message that is stored in full, because no other record has its content."""
 
     count: ClassVar[int] = 1
     msg_type: bytes

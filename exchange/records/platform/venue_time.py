@@ -1,6 +1,7 @@
-"""The record with which the operator sets venue time to the system clock, and the limit that requires it (decision 94).
+"""The record with which the operator sets venue time to the system clock (decision 94).
 
-Venue time is the sequencing time that a partition would assign now.
+Venue time is the sequencing time that a partition would assign now. It follows the system clock, unless that clock
+steps back or far ahead. The operator can then accept the new time with a ClockAccepted.
 """
 
 from collections.abc import Callable
@@ -20,9 +21,9 @@ MAX_CLOCK_STEP_NS = MAX_CLOCK_STEP_DAYS * DAY_NS
 
 
 class ClockAccepted(Payload, frozen=True, tag=Kind.CLOCK_ACCEPTED.value):
-    """Declares the system clock correct. The record is sequenced at that clock's time, however far away that is.
+    """Declares the system clock correct. The record gets the system clock's time, however far that is from venue time.
 
-    Sequencing time can decrease only at this record. `previous_time` is venue time just before it.
+    This is the only record at which sequencing time can decrease. `previous_time` is venue time just before it.
     """
 
     previous_time: UtcNs
@@ -39,6 +40,6 @@ def decode_clock_accepted(payload: bytes) -> ClockAccepted:
 
 
 def measure_step_back_ns(payload: bytes, now: UtcNs) -> int:
-    """Return the nanoseconds by which a record sequenced at `now` set venue time back, or 0 if it did not."""
+    """Return how far a ClockAccepted set venue time back, or 0 if it did not. `now` is the record's sequencing time."""
     record = try_decode(decode_clock_accepted, payload)
     return 0 if record is None else max(0, record.previous_time - now)

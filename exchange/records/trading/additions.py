@@ -1,9 +1,11 @@
-"""The release gate of the keys and values that entities have gained since release 1.0 (decision 157).
+"""Keeps new keys and values of entities out of the log until every process can read them (decision 157).
 
-A process of an earlier release cannot decode a record that has such a key. It would skip that record, and the rest of
-its plan. So an entity may use the key only once the venue has the rules of the release that added it.
+A process of an earlier release cannot decode a record with a key that it does not know. It would skip that record, and
+the rest of the record's plan. So each key that was added after release 1.0 is annotated with `Since`. An entity may use
+the key only once the venue has switched to the rules of the release that added it.
 
-tests/golden/releases/test_releases.py compares the entities with those of each release, and demands every `Since`.
+tests/golden/releases/test_releases.py compares the entities with those of each release, and fails if a `Since` is
+missing.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,7 +18,10 @@ from exchange.records.trading.rules import LATEST_RULES, Rules
 
 @dataclass(frozen=True, slots=True)
 class Since:
-    """Annotates a key with the rules that it needs. If the key is older, `only` returns whether a value is new."""
+    """Annotates a key with the earliest rules under which it may be used.
+
+    If the key itself is old and only some of its values are new, `only` returns True for the new values.
+    """
 
     rules: Rules
     only: Callable[[Any], bool] | None = None
@@ -29,14 +34,17 @@ def list_gates(key: Key) -> list[Since]:
 
 def find_required_rules(key: Key, value: object) -> Rules:
     """Return the earliest rules under which a key may have this value."""
-    if value == key.default:  # a record omits it
+    if value == key.default:  # records omit default values, so every release can read them
         return Rules.RELEASE_1_0
     needed = (gate.rules for gate in list_gates(key) if gate.only is None or gate.only(value))
     return max(needed, default=Rules.RELEASE_1_0)
 
 
 def check_additions(path: str, entity: Table, rules: Rules) -> Iterator[Problem]:
-    """Yield a conflict for each value that needs later rules. `path` names the entity, such as `participant[ACME]`."""
+    """Yield a conflict for each value that `rules` do not allow yet.
+
+    `path` names the entity in the message, such as `participant[ACME]`.
+    """
     if rules == LATEST_RULES:
         return
     for name, key in list_keys(type(entity)).items():

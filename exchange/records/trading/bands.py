@@ -1,7 +1,7 @@
-"""The public form of an instrument's price band, and of the end of its auction (decision 277).
+"""An instrument's price band and the end time of its auction, as the tape and market data state them (decision 277).
 
-The ordinary band moves with every trade. Records therefore state its rule once, and the matcher and its readers
-compute the limits with the same function.
+The ordinary band moves with every trade. To avoid a record for each move, a Band states how the band follows trades.
+The matcher and the readers of its records then compute the new limits with the same function.
 """
 
 from enum import IntEnum
@@ -21,18 +21,19 @@ class BandRejects(IntEnum):
     """The limit prices that a band rejects."""
 
     OUTSIDE = 1
-    """Any price outside it. This is the ordinary band."""
+    """Any price outside the band. This is the ordinary band."""
     THROUGH = 2
-    """A bid above it and an offer below it. This is the wide band."""
+    """Only a bid above the band or an offer below it. This is the wide band."""
     NOTHING = 3
-    """The instrument has volatility auctions. A trade outside the band starts an auction, or extends one."""
+    """No price, because the instrument has volatility auctions. A price outside the band starts or extends an auction.
+    """
 
 
 class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """The lowest and the highest price within a price band, in the ticks of `units`.
 
-    With `follows_bps`, each later trade moves the band to that many basis points around its price, without a record.
-    `highest` never exceeds `max_price`, which is that of a collateralized contract.
+    If `follows_bps` is set, each later trade moves the band to that many basis points around the trade's price. No
+    record is written for such a move. `max_price` is set for a collateralized contract, and `highest` never exceeds it.
     """
 
     units: ValidUnits
@@ -51,14 +52,15 @@ class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknow
 
 
 class AuctionEnd(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """When an auction with a time limit is due to end. One that `is_extended` cannot be extended again."""
+    """When an auction with a time limit is due to end. If `is_extended` is set, the auction cannot be extended again.
+    """
 
     time: UtcNs
     is_extended: bool
 
 
 def find_limits(center: int, width_bps: int, factor: int = 1) -> tuple[int, int]:
-    """Return the lowest and the highest price that are `factor` times a band's width from its center, in ticks."""
+    """Return the prices that are `factor` times `width_bps` below and above `center`. All prices are in ticks."""
     width = center * width_bps // BASIS_POINTS or 1  # at least one tick, so that a low price can move
     lowest, highest = center - factor * width, center + factor * width
     return lowest if lowest > 1 else 1, highest if highest < MAX_INT else MAX_INT

@@ -1,7 +1,7 @@
 """The `clock` stream, and the `heartbeat` stream in which a matcher acknowledges each tick.
 
-Tick k is stream position k and has the empty payload (architecture, time and reference data). An idle matcher writes
-nothing to the tape, so only its heartbeats distinguish it from a stalled one.
+Tick k is at stream position k and has an empty payload (architecture, time and reference data). An idle matcher writes
+nothing to the tape, so readers need its heartbeats to tell that it is not stalled.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,10 @@ STREAM = "clock"
 TICK_PAYLOAD = b""
 
 BASE_TICK_MS = 100
-"""The tick interval of a partition whose reference data sets none. Records and snapshots count time in base ticks."""
+"""The length of a *base tick*, the unit in which records and snapshots state durations.
+
+It is also the tick interval of a partition whose reference data does not set one.
+"""
 BASE_TICKS_PER_SECOND = 1000 // BASE_TICK_MS
 TICK_INTERVALS_MS = (100, 200, 500, 1000)
 """The allowed tick intervals. Each divides a second, so the end of a day or of a grace period falls on a tick."""

@@ -1,7 +1,7 @@
 """Records of pre-trade credit (docs/internals/credit.md).
 
-A budget is the amount of one asset that a participant may spend in one symbol partition. Its amounts are exact
-(exchange.records.amounts), so the matcher never rounds.
+A budget is the amount of one asset that a participant may spend in one symbol partition. Budgets are exact amounts (see
+exchange.records.amounts), so the matcher never has to round.
 """
 
 from collections.abc import Callable
@@ -22,16 +22,16 @@ CREDIT = "credit"
 
 
 class CreditRecord(Payload, frozen=True):
-    """The base of records about one asset of a credit-checked participant, whose name is also its `account`."""
+    """The base of records about one asset of a credit-checked participant. `account` is the participant's name."""
 
     account: _Name
     asset: _Name
 
 
 class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value):
-    """The matcher asks for `amount` more or, if that is None, for all free funds.
+    """The matcher asks the ledger to raise a budget by `amount`. None asks for all the account's free funds.
 
-    `request` is the position of the record that made it ask, such as an order.
+    `request` identifies the request. It is the position of the record that needed the funds, such as an order.
     """
 
     request: int
@@ -39,9 +39,11 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 
 
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
-    """The matcher gives up `amount`, which may be 0, and its open orders need `reserved` of the rest.
+    """The matcher gives `amount` of a budget back to the ledger. Open orders reserve `reserved` of the remaining
+    budget.
 
-    `recall` identifies the RecallBudget that this answers. It is 0 for a change of `reserved`, and after a close-out.
+    `recall` identifies the RecallBudget that this record answers. It is 0 if the record is unsolicited: after a
+    close-out, or to report a change of `reserved`. `amount` may be 0.
     """
 
     amount: WideAmount
@@ -50,15 +52,16 @@ class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
 
 
 class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
-    """The matcher no longer checks a participant, and has dropped its budgets."""
+    """The matcher has stopped checking a participant's credit, and has dropped the participant's budgets."""
 
     account: _Name
 
 
 class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.value):
-    """The matcher takes the exact quantity `position` as the account's position in the contract `asset`.
+    """The matcher tells the ledger which position it assumes for an account in the contract `asset`.
 
-    It reports that after a move or a reset of the budgets. Otherwise its trades show the position.
+    `position` is an exact amount. The matcher reports it after the contract has moved from another partition, and after
+    a reset of the budgets. At other times, the ledger can derive the position from the trades.
     """
 
     position: WideAmount
@@ -67,8 +70,8 @@ class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.val
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
-    `is_short` means that the account has no more free funds anywhere. `scale` is the asset's number of decimal places,
-    which the matcher needs for the text of a reject. The amount is never negative.
+    The amount is never negative. `is_short` means that the account has no further free funds, not even in other
+    partitions. `scale` is the asset's number of decimal places, which the matcher needs for the text of a reject.
     """
 
     partition: _Name
@@ -80,9 +83,10 @@ class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
 
 
 class RevokeBudget(CreditRecord, frozen=True, tag=Kind.REVOKE_BUDGET.value):
-    """An effect: takes `amount`, which the account no longer has, from the budget in `partition`.
+    """An effect: lowers the budget in `partition` by `amount`, because the account no longer has those funds.
 
-    It needs no response. `request` is the budget's latest BudgetRequested, and the amount is never negative.
+    The matcher does not respond. `request` identifies the budget's latest BudgetRequested. The amount is never
+    negative.
     """
 
     partition: _Name
@@ -91,17 +95,19 @@ class RevokeBudget(CreditRecord, frozen=True, tag=Kind.REVOKE_BUDGET.value):
 
 
 class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
-    """An effect: asks the matcher of `partition` for its unused budget. `recall` is the id of this transaction."""
+    """An effect: asks the matcher of `partition` to return its unused budget. `recall` is the id of this transaction.
+    """
 
     partition: _Name
     recall: int
 
 
 class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
-    """An effect: the matcher of `partition` cancels the orders of an account that is overdrawn or frozen.
+    """An effect: the matcher of `partition` must cancel the orders of an account that is overdrawn or frozen.
 
-    `request` is the account's latest BudgetRequested there. The requests that have been parked up to that position are
-    rejected with the text `detail`. The account is left without a budget, so each later order asks the ledger again.
+    `request` is the position of the account's latest BudgetRequested in that partition. The matcher rejects the orders
+    and replaces that were parked up to that position, with the text `detail`. The account is left without a budget, so
+    the matcher asks the ledger again for each later order.
     """
 
     account: _Name
@@ -121,7 +127,11 @@ class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
-    """An effect: the ledger's record of a budget, with its latest request and the last reported `reserved`."""
+    """An effect: updates the ledger's copy of a budget.
+
+    `request` identifies the matcher's latest BudgetRequested. `reserved` is the part of `amount` that open orders
+    reserve, as far as the ledger knows.
+    """
 
     partition: str
     request: int
@@ -130,9 +140,9 @@ class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):
 
 
 class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.value):
-    """An effect: an account belongs to a participant, whose balances may fall below zero by `credit_lines`.
+    """An effect: marks an account as that of a participant, and sets its credit lines.
 
-    The lines are in minor units, by asset.
+    `credit_lines` gives, by asset, the minor units by which the balance may fall below zero.
     """
 
     account: str
@@ -142,8 +152,8 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
 class PositionConverted(CreditRecord, frozen=True, tag=Kind.POSITION_CONVERTED.value):
     """An effect: the ledger has closed the account's `position` in the contract `asset`, and booked `payment`.
 
-    The matcher of `partition` passes it on to the participant. The amounts are decimal text, and negative for a short
-    position. `price` and `payment` are in the asset `quote`.
+    The matcher of `partition` passes this on to the participant. The numbers are decimal text. `position` and `payment`
+    are negative for a short position. `price` and `payment` are in the asset `quote`.
     """
 
     partition: _Name

@@ -1,10 +1,10 @@
 """The entities of a venue: instruments, participants, accounts, sessions, assets, the calendar and tokens.
 
-Each struct is at once a table of the config file, the body of a request, the payload of a record and the object that
-the venue works with. Its fields hold what the operator wrote, and properties derive the integers.
-No entity has a password or a hash, so any of them can be shown.
+One struct describes an entity everywhere: in the config file, in the body of a request, in a record and in memory. Its
+fields hold the values as the operator wrote them, such as "0.05". Properties convert those to integers. No entity
+contains a password or a hash, so all of them are safe to show.
 
-A key that release 1.0 lacks is annotated with `Since` (CONTRIBUTING.md, Adding a key to an entity).
+A key that was added after release 1.0 is annotated with `Since` (CONTRIBUTING.md, Adding a key to an entity).
 """
 
 import re
@@ -27,34 +27,40 @@ Units = tuple[int, int, int, int]
 """(tick mantissa, tick decimals, lot mantissa, lot decimals): a tick of 0.05 and a lot of 1 are (5, 2, 1, 0)."""
 
 ANY_PRECISION: Units = (1, 9, 1, 8)
-"""The units of an instrument that a sandbox lists on first use. Its values are shown without trailing zeros."""
+"""The units of an instrument that a sandbox lists automatically, when a client first uses its symbol.
+
+Prices and quantities in these units are shown without trailing zeros.
+"""
 
 RATE_DECIMALS = 8
 """A fee rate is an integer with this many decimal places: 0.1% is 100,000."""
 
 ALL_SYMBOLS = "*"
-"""The key of a participant's fee rate for the instruments that its table does not name."""
+"""The wildcard in a participant's table of fee rates. Its rate applies to every symbol that the table does not name."""
 
 DISPLAY_NAME_CHARACTERS = 40
-"""The length of a display name, in Unicode code points."""
+"""The maximum length of a display name, in Unicode code points."""
 
 MAX_SETTLEMENT_DELAY_S = 30 * DAY_S
 """The longest time from the announcement of a result to its payment."""
 
-# Records omit default values, so these must not depend on the rest of the config.
-# Constants, because a default that depended on the rest of the config would move entities when that grows.
+# Records omit default values, so these defaults must be constants. If a default partition depended on the rest of the
+# config, adding a partition could move existing entities.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
 DEFAULT_QUOTE_ASSET = "USD"
 DEFAULT_QUOTE_SCALE = 2
 
 SYMBOL_PATTERN = "[A-Za-z0-9^]([A-Za-z0-9_./:+=&^ -]{0,30}[A-Za-z0-9_./:+=&^-])?"
-"""The symbols of instruments. They are never part of a stream name or a path, so they may contain their separators."""
+"""The pattern of a symbol. It allows `/` and `:`, because a symbol is never part of a stream name or a file path."""
 
 _NAME = "[A-Za-z0-9][A-Za-z0-9_.-]{0,31}"
 _QUANTITY = r"(0|[1-9][0-9]{0,18})(\.[0-9]{1,9})?"
 _PAIR = re.compile(r"(?P<base>[A-Z0-9]+)/(?P<quote>[A-Z]{3,5})")
-"""A symbol that names its assets. The length of the quote asset excludes share classes, such as BRK/B."""
+"""Matches a symbol that names its two assets, such as BTC/USD.
+
+The quote asset needs at least three letters, so that a share class such as BRK/B does not match.
+"""
 _NOTIONAL_TEXT = 'an amount above 0 of up to 18 digits: an integer, or text in quotes such as "0.5"'
 _NETWORKS_TEXT = 'networks or addresses in brackets and quotes, such as ["10.1.0.0/16", "::1"]'
 
@@ -133,13 +139,16 @@ _MOMENT_TEXT = 'an RFC 3339 time with its offset from UTC, such as "2027-03-01T1
 _Moment = Annotated[str, matching(_MOMENT.pattern, _MOMENT_TEXT), ACCEPTS_DATE_TIME]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
 _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9 _ . - in quotes")]
-"""Only the sessions of member tokens have the second part (`name_token_session`)."""
+"""A CompID. Only the session of a member token has the `@` and the part after it (see `name_token_session`)."""
 _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
 _Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seconds, 0 to {MAX_SETTLEMENT_DELAY_S}")]
 
 FeeBasis = Literal["value", "symmetric"]
-"""What fee rates apply to: a trade's value, or that times (max_price - price) / max_price."""
+"""The amount that a fee rate applies to.
+
+With "value", it is the trade's value. With "symmetric", it is that value times (max_price - price) / max_price.
+"""
 Purpose = Literal["order_entry", "drop_copy", "market_data"]
 """The FIX port that a session uses."""
 TokenRole = Literal["viewer", "market_operator", "treasury", "administrator", "trader", "onboarding"]
@@ -148,7 +157,7 @@ WEEKDAYS: tuple[_Weekday, ...] = get_args(_Weekday)
 
 
 class Identifiers(Table, frozen=True, kw_only=True):
-    """The other names of an instrument. Each identifies one listed instrument of the venue."""
+    """An instrument's standard identifiers, such as its ISIN. No two listed instruments of a venue may share one."""
 
     isin: Annotated[str, matching("[A-Z]{2}[A-Z0-9]{9}[0-9]", '12 characters such as "GB00BH4HKS39"')] | None = None
     cusip: Annotated[str, matching("[A-Z0-9*@#]{9}", '9 characters such as "037833100"')] | None = None
@@ -305,9 +314,9 @@ class Instrument(Table, frozen=True, kw_only=True):
 
 
 class InstrumentDefaults(Table, frozen=True, kw_only=True):
-    """The values that a new instrument gets for the keys that its table omits: the config's `[instrument_defaults]`.
+    """The config's `[instrument_defaults]`: values for the keys that are omitted when an instrument is added.
 
-    Only a contract gets `min_settlement_delay_s`, and only one with `max_price` gets `fee_basis`.
+    `min_settlement_delay_s` applies only to contracts, and `fee_basis` only to contracts with a `max_price`.
     """
 
     price_protection: _Protection | None = None
@@ -338,10 +347,10 @@ SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "
 
 
 class ParticipantLimits(NamedTuple):
-    """The limits that a matcher keeps for a participant. Snapshots store an array, so add a field at the end."""
+    """The limits that a matcher keeps for a participant. Snapshots store them as an array, so add new fields last."""
 
     max_notional: tuple[int, int] | None = None
-    """In an order's quote asset, as (mantissa, decimals)."""
+    """The maximum value of an order in its quote asset, as (mantissa, decimals)."""
     max_open_orders: int | None = None
 
 
@@ -374,7 +383,7 @@ class Participant(Table, frozen=True, kw_only=True):
 
 
 class Account(Table, frozen=True, kw_only=True):
-    """A value of Account(1) that only one participant may use.
+    """A value of Account(1) that is registered to one participant. No other participant may use it.
 
     A participant with registered accounts may use only those. A participant with none may use any unregistered account.
     """
@@ -521,11 +530,13 @@ class Calendar(Table, frozen=True, kw_only=True):
 
 
 class Token(Table, frozen=True, kw_only=True):
-    """A bearer token of the HTTP APIs. If it has `accounts`, it may read only those ledger accounts.
+    """A bearer token of the HTTP APIs.
 
-    One with a `participant` is a member token: it may use only the member API and that participant's ledger account.
-    The tokens with `shared_references` and the command line have one set of ledger references, so any of them can
-    safely retry the operation of another.
+    - A token with `accounts` may read only those ledger accounts.
+    - A token with a `participant` is a member token. It may use only the member API and that participant's ledger
+      account.
+    - A token with `shared_references` uses the same set of ledger references as the command line and the other such
+      tokens. Any of them can therefore safely retry an operation that another has submitted.
     """
 
     name: Name
@@ -543,7 +554,8 @@ class Token(Table, frozen=True, kw_only=True):
     def find_problems(self) -> Iterator[Problem]:
         if self.shared_references and self.readable_accounts is not None:
             yield Problem("shared_references", "not allowed here; allowed: without participant and accounts")
-        if self.shared_references and self.role == "onboarding":  # it could use up the treasury's references
+        # An onboarding token could otherwise take a reference that the treasury needs later.
+        if self.shared_references and self.role == "onboarding":
             yield Problem("shared_references", 'not allowed with role "onboarding"')
         if self.participant is None and self.role == "trader":
             yield Problem("participant", 'missing; the role "trader" needs the name of a participant')
@@ -570,27 +582,28 @@ NAME_KEYS: Mapping[type[Table], str] = {
 
 
 def name_token_session(token: str, monitor: str) -> str:
-    """Return the CompID with which the monitor in the process `monitor` logs on for a member token."""
+    """Return the CompID of a member token's FIX session. `monitor` is the name of the process that holds the session.
+    """
     return f"{token}@{monitor}"
 
 
 def find_token_name(comp_id: str) -> str | None:
-    """Return the name of the token that a session belongs to, or None for a session of its own."""
+    """Return the name of the member token that a session belongs to, or None for an ordinary FIX session."""
     name, separator, _ = comp_id.partition("@")
     return name if separator else None
 
 
 CLOSE_OUT_SESSIONS = "close-out:"
-"""The prefix of the session of an order that the venue has entered for a member. No CompID can have it."""
+"""The prefix of the session name on a close-out order. It cannot clash with a CompID, which has no colon."""
 
 
 def name_close_out_session(recipient: str) -> str:
-    """Return the session of a close-out whose reports go to the FIX session `recipient`, which may be empty."""
+    """Return the session name for a close-out order. `recipient` is the CompID that gets its reports, or empty."""
     return f"{CLOSE_OUT_SESSIONS}{recipient}"
 
 
 def find_recipient(session: str) -> str:
-    """Return the CompID that gets the reports of an order with this session."""
+    """Return the CompID that gets an order's reports, given the order's session name. They differ for a close-out."""
     return session.removeprefix(CLOSE_OUT_SESSIONS)
 
 

@@ -11,17 +11,20 @@ _WHOLE: int = 10**RATE_DECIMALS
 
 
 class SymmetricRate(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """A share of the trade's value times (`max_price` - price) / `max_price`. `max_price` is in the trade's ticks."""
+    """A fee rate that applies to the trade's value times (`max_price` - price) / `max_price`.
+
+    The fee per contract is then the same at prices of 10% and 90% of `max_price`. `max_price` is in the trade's ticks.
+    """
 
     rate: int
     max_price: Annotated[int, msgspec.Meta(gt=0)]
 
 
 class Fee(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """One side's fee for a trade: `int(amount) / 10**decimals` of `asset`, which is negative for a rebate.
+    """One side's fee for a trade: `int(amount) / 10**decimals` of `asset`. A negative amount is a rebate.
 
-    `rate` is the share of the trade's value, with RATE_DECIMALS decimal places. In a contract whose `fee_basis` was
-    "symmetric" at the fill, it is a SymmetricRate.
+    `rate` is the fee as a fraction of the trade's value, with RATE_DECIMALS decimal places. If the contract's
+    `fee_basis` was "symmetric" at the time of the fill, `rate` is a SymmetricRate instead.
     """
 
     amount: WideAmount
@@ -31,14 +34,15 @@ class Fee(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown
 
     @property
     def is_rebate(self) -> bool:
-        """Whether the rate is negative. The amount does not tell, because it may have been rounded to 0."""
+        """Whether this is a rebate. The rate decides, because the amount may have been rounded to 0."""
         return (self.rate if isinstance(self.rate, int) else self.rate.rate) < 0
 
 
 def compute_fee(rate: int | SymmetricRate, price: int, lots: int, units: Units, asset: str, decimals: int) -> Fee:
     """Return the fee for `lots` at `price` ticks, rounded towards zero to `decimals` places.
 
-    A fee therefore never exceeds what was reserved for it, and small fills cannot collect a rebate of a whole unit.
+    With this rounding, a fee never exceeds the amount that was reserved for it. Nor can a member gain by splitting an
+    order into tiny fills whose rebates would each be rounded up.
     """
     return Fee(pack_amount(apply_rate(rate, price, lots, units, decimals)), decimals, asset, rate)
 

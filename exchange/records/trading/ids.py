@@ -10,7 +10,7 @@ import re
 from exchange.records.trading.order_entry import NO_ORDER
 
 SANDBOX_NAME = "sandbox"
-"""The name of a sandbox's venue, before the suffix of its run."""
+"""The start of a sandbox's venue name. A suffix follows, which identifies the run of the sandbox."""
 _ORDER_POSITION = re.compile(r"0|[1-9][0-9]{0,17}")
 _EXEC_ID = re.compile(r"(.+)-([0-9]{1,18})-([0-9]{1,18})", re.DOTALL)
 _TRADE_ID = re.compile(r"(.+)-([0-9]{1,18})-T([0-9]{1,18})", re.DOTALL)
@@ -32,12 +32,12 @@ def format_trade_id(partition: str, cause: int, number: int) -> str:
 
 
 def find_run_suffix(venue_name: str) -> str:
-    """Return what a sandbox adds to the partition in the IDs that its clients get. Other venues add nothing."""
+    """Return the suffix that a sandbox appends to the partition name in its clients' IDs, or "" for other venues."""
     return venue_name.removeprefix(SANDBOX_NAME) if venue_name.startswith(f"{SANDBOX_NAME}.") else ""
 
 
 def remove_run_suffix(venue_name: str, identifier: str) -> str:
-    """Return an ID that a client of a venue has, as the log has it."""
+    """Convert an ID that a client has received to the form that it has in the log, without a sandbox's run suffix."""
     return identifier.replace(f"{find_run_suffix(venue_name)}-", "-", 1)
 
 

@@ -29,11 +29,14 @@ A quantity above 64 bits is stored as digits, like a Notional. Read it with `int
 """
 
 PackedCandle = tuple[int, Notional, Notional, Notional, Notional, Notional, int]
-"""The start, open, high, low, close, volume and number of trades of a period, in the units of a TradeSummary."""
+"""A candle: (start, open, high, low, close, volume, number of trades), in the units of a TradeSummary."""
 
 
 class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value):
-    """The public reference data of an instrument. This or an InstrumentRedefined is the first record about it."""
+    """The public reference data of an instrument.
+
+    The first record about an instrument is either an InstrumentDefined or an InstrumentRedefined.
+    """
 
     symbol: str
     units: Units
@@ -73,7 +76,8 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
 
     @property
     def key(self) -> tuple[int, int]:
-        """The cause and the number, which ascend in the order of a partition's trades."""
+        """The trade's cause and number. Sorting by this key puts a partition's trades in the order of their execution.
+        """
         return self.cause, self.number
 
 
@@ -101,16 +105,17 @@ class PhaseChanged(Payload, frozen=True, tag=Kind.PHASE_CHANGED.value):
 
 
 class HaltExplained(Payload, frozen=True, tag=Kind.HALT_EXPLAINED.value):
-    """The public reason for the halt that the next PhaseChanged of the instrument begins."""
+    """The public reason for a halt. The halt itself begins with the instrument's next PhaseChanged."""
 
     symbol: str
     reason: str
 
 
 class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value):
-    """The outcome that an instrument's auction would have now. It is valid until the next one or a phase change.
+    """The outcome that an instrument's auction would have if it ended now.
 
-    `price` is None if nothing would trade. `imbalance` is the quantity that would be left over on `imbalance_side`.
+    It is valid until the next IndicationChanged or a change of phase. `price` is None if nothing would trade.
+    `imbalance` is the quantity that would be left over on `imbalance_side`.
     """
 
     symbol: str
@@ -131,7 +136,10 @@ class TermsChanged(Payload, frozen=True, tag=Kind.TERMS_CHANGED.value):
 
 
 class BandChanged(Payload, frozen=True, tag=Kind.BAND_CHANGED.value):
-    """An instrument's price band and the end of its auction, as in a BandSet. They include the trades of `cause`."""
+    """An instrument's price band and the end of its auction, as in a BandSet.
+
+    The band already reflects any trades of `cause`, so a reader must not move it for those trades again.
+    """
 
     symbol: str
     cause: int
@@ -149,10 +157,14 @@ class OpenInterestChanged(Payload, frozen=True, tag=Kind.OPEN_INTEREST_CHANGED.v
 
 
 class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.value):
-    """A trade was corrected to `trade`, or busted if that has quantity 0. The rest is what follows from it.
+    """A trade was corrected or busted. `trade` has its new terms, with a quantity of 0 for a bust.
 
-    `candles` has the trade's candle of each interval, by seconds. It and `statistics` are None without a trade.
-    `earlier_trade` enters the recent trades as their oldest, if a bust has made room for it.
+    The remaining fields are the values that follow from the amendment:
+
+    - `candles` maps each candle interval, in seconds, to the candle that contains the trade. A candle is None if no
+      trade is left in it.
+    - `statistics` covers the trading day, and is None if no trade is left in that day.
+    - `earlier_trade` is set if a bust has freed a place in the list of recent trades. It becomes the oldest of them.
     """
 
     symbol: str
@@ -166,10 +178,12 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
 
 
 class MarkChanged(Payload, frozen=True, tag=Kind.MARK_CHANGED.value):
-    """The price at which valuations count an instrument, or None if its trades were busted. Amounts are decimal text.
+    """An instrument has a new mark, which is the price at which positions in it are valued. Numbers are decimal text.
 
-    `volume` is the quantity on which the price is based, and `time` is that of the last trade that has counted.
-    `traded` is the quantity that has counted since the instrument was last listed in this partition.
+    - `price` is None if the trades behind the mark were busted.
+    - `time` is the time of the last trade that counted towards the mark.
+    - `volume` is the quantity on which the price is based.
+    - `traded` is the total quantity that has counted since the instrument was last listed in this partition.
     """
 
     symbol: str
@@ -188,7 +202,8 @@ class TradingDayStarted(Payload, frozen=True, tag=Kind.TRADING_DAY_STARTED.value
 class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
     """The operator has set venue time back to `time`. Written for each instrument that has traded.
 
-    Candles that begin later are void. `statistics` and `previous_close` are those of the trading day of `time`.
+    Readers discard the candles that begin after `time`. `statistics` and `previous_close` belong to the trading day
+    that contains `time`.
     """
 
     symbol: str

@@ -1,7 +1,8 @@
-"""Records of a symbol partition's `moved-orders` stream: what an instrument brings from another partition.
+"""Records of a symbol partition's `moved-orders` stream: the history of an instrument that moves to this partition.
 
-The operator writes them before the instrument is listed, so that an order that is resent after a move is a duplicate,
-and so that the first new order is checked against its participant's position.
+The operator service writes them before it lists the instrument here. The matcher needs the old ClOrdIDs to recognize an
+order that is resent after the move as a duplicate. It needs the old positions to check new orders against them.
+
 Unlike `refdata`, the stream is subject to retention.
 """
 
@@ -19,7 +20,8 @@ STREAM = "moved-orders"
 class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
     """ClOrdIDs that a participant used in the partition `source`.
 
-    `orders` identify orders in the instrument `symbol`. `others` identify no known order, such as rejected requests.
+    `orders` has the ClOrdIDs of orders in the instrument `symbol`. `others` has the ClOrdIDs that belong to no known
+    order, such as those of rejected requests.
     """
 
     symbol: str
@@ -30,10 +32,13 @@ class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
 
 
 class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
-    """For some participants, the exact quantity of `symbol` that each has bought minus sold in the partition `source`.
+    """The net positions in `symbol` that participants have built up in the partition `source`.
 
-    A quantity replaces any that an earlier record had for the same source and participant. `is_complete` is false if
-    `source` had the instrument before the rules of release 1.1, whose earlier trades it has not counted.
+    `quantities` maps some of the participants to the quantity that they bought minus sold there, as an exact amount. It
+    replaces any earlier quantity for the same source and participant.
+
+    `is_complete` is false if `source` listed the instrument before it had the rules of release 1.1. The trades from
+    before those rules are then missing from the quantities.
     """
 
     symbol: str

@@ -1,11 +1,14 @@
 """Records of the operator's news.
 
 The operator writes each item to the stream `emergency/operator/news` of one symbol partition. That partition's user
-partitioner copies it to the news stream of each recipient, and an item for all also to the public news stream. News
-never enters a user stream, so no drop copy reads it.
+partitioner copies the item to the news stream of each recipient. If the item is for everyone, it also goes to the
+public news stream. News never enters a user stream, so no drop copy reads it.
 
-With a stream for each recipient, no position reveals an item for others. The operator's stream has its odd name because
-a cluster's NATS permissions from earlier releases allow no other.
+Each recipient has its own stream, because gaps in the positions of a shared stream would reveal that others had
+received private news.
+
+The name of the operator's stream starts with `emergency/` only for compatibility. In a cluster that an earlier release
+has configured, the NATS permissions allow the operator no other new streams.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,10 +25,10 @@ MAILBOX_SUFFIX = "/news"
 
 
 class NewsPublished(Payload, frozen=True, tag=Kind.NEWS_PUBLISHED.value):
-    """An item for `participants`, or for all if that is None. `id` is random, so it says nothing of other items.
+    """A news item for `participants`, or for everyone if that is None.
 
-    `public_partition` is the user partition that has the public news stream. `key` is the idempotency key of the
-    author `who`, or empty.
+    `id` is random, because a counter would reveal that there were other items. `public_partition` is the user partition
+    that has the public news stream. `who` is the author, and `key` is the author's idempotency key, or empty.
     """
 
     id: str
@@ -38,7 +41,10 @@ class NewsPublished(Payload, frozen=True, tag=Kind.NEWS_PUBLISHED.value):
 
 
 class NewsDelivered(Payload, frozen=True, tag=Kind.NEWS_DELIVERED.value):
-    """The NewsPublished at `symbol_position`, without its author and its recipients. `time` is its sequencing time."""
+    """A recipient's copy of a news item. It omits the author and the list of recipients.
+
+    `symbol_position` and `time` are the position and the sequencing time of the original NewsPublished.
+    """
 
     symbol_position: int
     time: UtcNs
@@ -53,15 +59,19 @@ decode_delivered: Callable[[bytes], NewsDelivered] = msgspec.msgpack.Decoder(New
 
 
 def select_news_partition(partitions: Iterable[str]) -> str:
-    """Return the one of these symbol partitions, or of these user partitions, that carries news: the lowest number."""
+    """Return the partition that carries news: the one with the lowest number.
+
+    `partitions` are either all the symbol partitions or all the user partitions.
+    """
     return min(partitions, key=lambda name: (len(name), name))
 
 
 def name_mailbox(participant: str) -> str:
-    """Return what takes the place of a participant, or of ALL_PARTICIPANTS, in the name of its news stream."""
+    """Return the part of a news stream's name after the symbol partition, such as `ACME/news` or `*/news`."""
     return participant + MAILBOX_SUFFIX
 
 
 def news_stream(symbol_partition: str, participant: str) -> str:
-    """Return the name of a participant's news stream, or for ALL_PARTICIPANTS that of the public news stream."""
+    """Return the name of a participant's news stream. For ALL_PARTICIPANTS, return the name of the public news stream.
+    """
     return f"{symbol_partition}/{name_mailbox(participant)}"

@@ -19,11 +19,20 @@ from exchange.runtime.times import UtcNs
 
 STREAM = "operator"
 EMERGENCY_STREAMS = "emergency/"
-"""The prefix of the streams for kill switches and halts. Each writer has its own, and so waits for no other."""
+"""The name prefix of the streams for kill switches and halts.
+
+Each writer has its own stream, so that an urgent command never waits for another writer.
+"""
 NEWS_STREAM = f"{EMERGENCY_STREAMS}operator/news"
-"""Holds news, and no commands. Servers that release 1.0 has configured let the operator write only such new streams."""
+"""The stream of the operator's news. Despite its prefix, it holds no commands.
+
+NATS servers that were configured by release 1.0 let the operator create streams only under this prefix.
+"""
 PENDING_STREAM = f"{EMERGENCY_STREAMS}pending"
-"""The commands that were given during an outage. A sequencer writes them, with that time as their event time."""
+"""The stream of the commands that were given during an outage.
+
+A sequencer writes them when it returns. A record's event time is the time at which the command was given.
+"""
 
 DECIMAL_PATTERN = r"\A[0-9]{1,40}(\.[0-9]{1,40})?\Z"
 _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
@@ -32,7 +41,7 @@ _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
 class InstrumentHalted(Payload, frozen=True, tag=Kind.INSTRUMENT_HALTED.value):
     """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled.
 
-    Under the rules of release 1.1, market data publishes `why`.
+    From the rules of release 1.1 on, market data publishes `why` as the reason for the halt.
     """
 
     symbol: str
@@ -62,9 +71,10 @@ MAX_AUCTION_S = 86_400
 
 
 class PhaseSet(Payload, frozen=True, tag=Kind.PHASE_SET.value):
-    """Sets the phase of one instrument, even a halted one, or with `symbol` None of all that are not halted.
+    """Sets the phase of the instrument `symbol`, even if it is halted.
 
-    An auction ends after `duration_s` seconds, unless that is 0.
+    If `symbol` is None, it sets the phase of all instruments that are not halted. An auction ends after `duration_s`
+    seconds, unless that is 0.
     """
 
     symbol: str | None
@@ -89,7 +99,8 @@ class CancelOnBehalf(Payload, frozen=True, tag=Kind.CANCEL_ON_BEHALF.value):
 class AmendTrade(Payload, frozen=True, tag=Kind.AMEND_TRADE.value):
     """Busts or corrects the trade `<partition>-<trade_cause>-T<trade_number>`. A quantity of 0 is a bust.
 
-    `price` and `quantity` are decimal text, because only the matcher knows the trade's units. None keeps the value.
+    `price` and `quantity` are decimal text, because only the matcher knows the trade's tick size and lot size. If one
+    of them is None, the trade keeps its current value.
     """
 
     trade_cause: int
@@ -143,7 +154,8 @@ class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
 class SuspendBudgets(Payload, frozen=True, tag=Kind.SUSPEND_BUDGETS.value):
     """Cancels a participant's orders and rejects new ones, because a record about its credit is being quarantined.
 
-    It also turns the participant's check on, in case that was the record. Written to every symbol partition.
+    It also turns on the participant's credit check, in case the quarantined record was meant to do that. Written to
+    every symbol partition.
     """
 
     participant: str
@@ -152,9 +164,9 @@ class SuspendBudgets(Payload, frozen=True, tag=Kind.SUSPEND_BUDGETS.value):
 
 
 class ResetBudgets(Payload, frozen=True, tag=Kind.RESET_BUDGETS.value):
-    """Starts a participant's budgets afresh, and ends their suspension. Written to every symbol partition.
+    """Discards a participant's budgets, and ends their suspension. Written to every symbol partition.
 
-    Any open orders of a checked participant are canceled first.
+    If the participant is credit-checked, its open orders are canceled first.
     """
 
     participant: str
@@ -163,11 +175,11 @@ class ResetBudgets(Payload, frozen=True, tag=Kind.RESET_BUDGETS.value):
 
 
 class CloseOut(Payload, frozen=True, tag=Kind.CLOSE_OUT.value):
-    """Enters an IOC limit order that reduces the position of an overdrawn participant. It needs the rules of 1.2.
+    """Enters an IOC limit order that reduces the position of an overdrawn participant. Needs the rules of release 1.2.
 
-    The operator service read the participant's balances at `read_at`, when the ledger had booked this partition's
-    trades below the position `read_end`. `cash` is what a buy may spend. `session` is that of the order's reports,
-    and `account` their Account(1).
+    The operator service bases the order on the participant's balances, which it read at the time `read_at`. Those
+    balances include this partition's trades below the position `read_end`. `cash` is the most that a buy may spend.
+    `session` is the FIX session that gets the order's reports, and `account` is their Account(1).
     """
 
     participant: str

@@ -3,8 +3,9 @@
 The stream name identifies the participant and session. Each request carries the sequence index and MsgSeqNum of its FIX
 message, which together identify the message permanently (architecture, sessions).
 
-Connection state records let matchers cancel on disconnect (docs/reference/rules.md). They carry the client's last
-MsgSeqNum and never advance it. A gateway's heartbeats go to a separate stream and cover all its sessions.
+Connection state records let matchers cancel on disconnect (docs/reference/rules.md). They do not come from a FIX
+message, so they repeat the MsgSeqNum of the client's last message. Each gateway also writes heartbeats to a separate
+stream. One heartbeat covers all the sessions of that gateway.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,7 +22,8 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.runtime.times import UtcNs
 
 NO_ORDER = -1
-"""The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""
+"""A placeholder for an order's position. It stands for a ClOrdID that never had an order, or a malformed OrderID(37).
+"""
 
 Unsigned = Annotated[int, msgspec.Meta(ge=0, le=MAX_INT)]
 _Time = Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)]
@@ -34,7 +36,7 @@ vol. 1, third-party routing).
 """
 
 SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
-"""Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
+"""Every Side(54) of FIX 4.4, by the integer that records store. It has unsupported sides too, which rejects echo."""
 
 ORDER_STREAMS = "orders/"
 """The prefix of the streams in which the sessions' requests reach a symbol partition."""
@@ -42,7 +44,7 @@ GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""
 
 GATEWAY_TIMEOUT_TICKS = 30
-"""Base ticks without a GatewayAlive (3 seconds) after which a gateway's sessions count as disconnected."""
+"""The timeout for a gateway's heartbeats, in base ticks (3 seconds). Its sessions then count as disconnected."""
 
 
 class Side(IntEnum):
@@ -61,7 +63,8 @@ BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY els
 class OrdStatus(IntEnum):
     """FIX OrdStatus(39). Each value is the FIX character read as a hexadecimal digit.
 
-    The last five occur only in a sandbox, except that an order that waits for funds is PENDING_NEW.
+    DONE_FOR_DAY, PENDING_CANCEL, REJECTED and PENDING_REPLACE are stored only by a sandbox. So is PENDING_NEW, except
+    for an order that waits for funds.
     """
 
     NEW = 0
@@ -105,13 +108,13 @@ class TimeInForce(IntEnum):
 
 
 class SelfTradeMode(IntEnum):
-    """FIX SelfMatchPreventionInstruction(2964): what to do if an order would trade with its own firm's."""
+    """FIX SelfMatchPreventionInstruction(2964): what to do if two orders of one firm would trade with each other."""
 
     CANCEL_NEWEST = 1
     CANCEL_OLDEST = 2
     CANCEL_BOTH = 3
     DECREMENT = 100
-    """Both orders lose the smaller unfilled quantity. FIX reserves the values from 100 for bilateral use."""
+    """Both orders are reduced by the smaller of their unfilled quantities. FIX leaves values from 100 to venues."""
 
 
 class MassScope(IntEnum):
@@ -146,9 +149,9 @@ class OrderOptions(Options, frozen=True):
     is_scripted: bool = False
     """Only in a sandbox: the order never enters the book, and only the steps of a script fill it."""
     status: OrdStatus | None = None
-    """Only in a sandbox: the status of the live order, such as PENDING_CANCEL, if its quantities do not imply it."""
+    """Only in a sandbox: a status that cannot be derived from the live order's quantities, such as PENDING_CANCEL."""
     overrides: bytes = b""
-    """Only in a sandbox: FIX fields that replace those of one report. A field without a value removes its tag."""
+    """Only in a sandbox: FIX fields that override those of a single report. A field with no value removes its tag."""
 
 
 class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -169,7 +172,7 @@ class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, fo
 
 
 class SessionRecord(Payload, frozen=True):
-    """The base of requests and connection state records: a point in the session's inbound message sequence."""
+    """The base of requests and connection state records. Its fields identify an inbound message of the session."""
 
     sequence_index: Unsigned
     msg_seq_num: Unsigned
@@ -184,7 +187,8 @@ class Request(SessionRecord, frozen=True):
 class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
     """NewOrderSingle(D), converted to ticks and lots of `units`.
 
-    A gateway reads reference data with a delay, so the matcher rejects the order unless `units` are the current ones.
+    A gateway learns of a new tick size or lot size with a delay. The matcher therefore rejects the order if `units` are
+    out of date.
     """
 
     cl_ord_id: str
@@ -228,17 +232,17 @@ class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
 
 
 ANY_SYMBOL = "*"
-"""The symbol of a StatusRequest that is a lookup. No instrument can have it."""
+"""The wildcard symbol of a StatusRequest that looks an order up by ClOrdID alone. It is not a valid symbol."""
 
 
 class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
     """OrderStatusRequest(H). Identifies the order by `order_position` (from OrderID(37)) or by `cl_ord_id`.
 
-    `request_id` is OrdStatusReqID(790), echoed in the response. A request with an unroutable symbol goes to the
-    session's home partition, where the symbol is also unknown.
+    `request_id` is OrdStatusReqID(790), echoed in the response. If the gateway does not know the symbol, it sends the
+    request to the session's home partition, which answers that the symbol is unknown.
 
-    Under the rules of release 1.3, a request with the symbol `*` and the `order_position` -1 is a lookup: it finds the
-    order by `cl_ord_id` alone. The member API sends these.
+    From the rules of release 1.3 on, a request with the symbol `*` and the `order_position` -1 is a *lookup*: it finds
+    the order by `cl_ord_id` alone. The member API sends lookups.
     """
 
     request_id: str | None
@@ -251,9 +255,9 @@ class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
 class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
     """A NewOrderSingle(D) that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
-    Written to the session's home symbol partition, so that the reject has IDs, a drop copy and an audit trail. `symbol`
-    and `detail` hold text from the message. `amounts` holds its quantity, its prices and its echoed fields, encoded as
-    FIX fields, which the reject repeats.
+    The gateway publishes the order all the same, usually to the session's home partition, so that the reject has IDs, a
+    drop copy and an audit trail. `symbol` and `detail` hold text from the message. `amounts` holds the FIX fields that
+    the reject must echo, such as the order's quantity and prices.
     """
 
     cl_ord_id: str
@@ -268,8 +272,8 @@ class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
 class InvalidRequest(ChangeRequest, frozen=True):
     """A cancel or replace that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
-    Written to the symbol's partition, so that the reject carries the order's status, or to the home partition if the
-    symbol is unknown. `symbol` and `detail` hold text from the message.
+    It is written to the symbol's partition, so that the reject can state the order's status. If the symbol is unknown,
+    it is written to the session's home partition. `symbol` and `detail` hold text from the message.
     """
 
     side: Unsigned
@@ -286,9 +290,10 @@ class InvalidReplace(InvalidRequest, frozen=True, tag=Kind.INVALID_REPLACE.value
 
 
 class RefusedReplace(InvalidReplace, frozen=True, tag=Kind.REFUSED_REPLACE.value):
-    """A well-formed replace that the gateway has refused for time or load. It is never executed.
+    """A well-formed replace that the gateway has refused, for example because it was throttled. It is never executed.
 
-    The matcher rejects it with `reject_reason`, and reduces or cancels the order if it exceeds `terms`.
+    The matcher rejects it with `reject_reason`. `terms` is the replace that the member asked for. If the live order
+    carries more risk than `terms` would, the matcher reduces or cancels the order.
     """
 
     terms: ReplaceOrder
@@ -320,7 +325,10 @@ class MassStatusRequest(MassRequest, frozen=True, tag=Kind.MASS_STATUS_REQUEST.v
     """OrderMassStatusRequest(AF); `request_id` is its MassStatusReqID(584)."""
 
     payer: str | None = None
-    """The participant whose quota is charged for a drop-copy session's request, which may list another's orders."""
+    """The participant whose quota is charged, if a drop-copy session sent the request.
+
+    Such a session may list the orders of another participant, which must not pay for that.
+    """
 
 
 class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.value):
@@ -337,9 +345,9 @@ class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.v
 class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     """A new order or replace that the member flagged with PossDupFlag(43) or PossResend(97).
 
-    `orig_sending_time` and `sending_time` are by the member's clock; `orig_sending_time` is None
-    without PossDupFlag. The request is rejected if it was first sent more than `stale_after` nanoseconds earlier; 0
-    disables this check. `poss_resend` is PossResend(97)=Y.
+    `orig_sending_time` and `sending_time` come from the member's clock. `orig_sending_time` is None without
+    PossDupFlag. The matcher rejects the request if it was first sent more than `stale_after` nanoseconds earlier. A
+    `stale_after` of 0 disables this check. `poss_resend` is whether the message had PossResend(97)=Y.
     """
 
     orig_sending_time: _Time | None
@@ -368,7 +376,8 @@ MemberRequest = (
 class HeldRequest(Payload, frozen=True, tag=Kind.HELD_REQUEST.value):
     """A request in a sandbox, which has no effect until a step releases it (exchange.records.trading.scripts).
 
-    `message` is the body of the FIX message as the client sent it. It is empty for a mass request, or if too long.
+    `message` is the body of the FIX message as the client sent it. It is empty for a mass request, and if the body is
+    too long to store.
     """
 
     request: MemberRequest
@@ -381,12 +390,13 @@ def order_stream(participant: str, session: str) -> str:
 
 
 class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.value):
-    """A session logged on at `gateway`. This voids any pending cancel on disconnect for an earlier connection.
+    """A session logged on at `gateway`. Any pending cancel on disconnect for an earlier connection is called off.
 
-    `fencing_token` starts at 1 and increases with each connection of the session. `instance_id` increases with each
-    start of the gateway. If `cancels` is set, the session's orders are canceled `grace_ticks` base ticks after the
-    connection ends, unless a SessionDisconnected says to keep them. GTC orders are included only with
-    `good_till_cancel`.
+    - `fencing_token` starts at 1 and increases with each connection of the session.
+    - `instance_id` increases with each start of the gateway.
+    - `cancels` turns on cancel on disconnect. The session's orders are then canceled `grace_ticks` base ticks after the
+      connection ends, unless a SessionDisconnected says to keep them.
+    - `good_till_cancel` is whether GTC orders are canceled too.
     """
 
     fencing_token: Unsigned
@@ -411,10 +421,10 @@ class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
 
 
 class DisconnectCompleted(SessionRecord, frozen=True, tag=Kind.DISCONNECT_COMPLETED.value):
-    """Cancel on disconnect is due now for the connection with `fencing_token`.
+    """Tells the matcher to run cancel on disconnect at once, for the connection with `fencing_token`.
 
-    Either another partition has run it, or the session has no grace period. Orders that the session entered on later
-    connections are not affected.
+    A gateway writes this if the session has no grace period, or if another partition has already canceled the session's
+    orders. Orders that the session entered on later connections are not affected.
     """
 
     fencing_token: Unsigned
@@ -444,7 +454,8 @@ def unwrap(record: OrderStreamPayload) -> SessionRecord:
 
 
 def set_options(request: NewOrder | ReplaceOrder, **options: object) -> NewOrder | ReplaceOrder:
-    """Return an order or replace with these OrderOptions, and with its others unchanged."""
+    """Return a copy of an order or replace in which the given fields of OrderOptions are set. Other options are kept.
+    """
     current = request.attributes.options if isinstance(request, NewOrder) else request.options
     changed = replace(current or OrderOptions(), **options)
     if changed == OrderOptions():

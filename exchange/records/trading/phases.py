@@ -34,9 +34,10 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
             raise ValueError("transitions must be in ascending order")
 
     def to_utc(self, local: int) -> UtcSeconds:
-        """Return the first time at which the zone's clocks show `local` or later. Both are seconds since 1970.
+        """Convert a local time to UTC. Both are in seconds since 1970.
 
-        A repeated local time therefore means its first occurrence, and a skipped one the moment of the transition.
+        When daylight saving time ends, a local time occurs twice, and the result is its first occurrence. When it
+        begins, some local times are skipped, and the result for those is the moment of the transition.
         """
         time = local - self.first_offset
         for transition, offset in self.transitions:

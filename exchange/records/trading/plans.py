@@ -1,7 +1,9 @@
 """Records of the command partition's streams `venue` and `requests` (decision 124).
 
-`venue` is the plan log, from which every partition's reference data is derived. A plan is a run of reference data
-records followed by a PlanCommitted. `requests` has the operator's requests that came with an idempotency key.
+`venue` is the plan log, from which every partition's reference data is derived. A plan is a series of reference data
+records, followed by a PlanCommitted.
+
+`requests` records each operator request that came with an idempotency key, so that a retry is not executed again.
 """
 
 from collections.abc import Callable
@@ -17,13 +19,16 @@ REQUESTS = "requests"
 
 
 class PlanCommitted(Payload, frozen=True, tag=Kind.PLAN_COMMITTED.value):
-    """Makes the `records` records before it count. Any earlier ones since the last commit were abandoned."""
+    """Commits a plan, which consists of the `records` records just before this one.
+
+    Any other records since the previous commit belong to an abandoned plan, and have no effect.
+    """
 
     records: int
 
 
 class NoticesSent(Payload, frozen=True, tag=Kind.NOTICES_SENT.value):
-    """Notes that the news about all earlier plans has been published. It belongs to no plan."""
+    """Notes that the news items which announce the earlier plans have been published. It is not part of a plan."""
 
 
 class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
@@ -35,9 +40,10 @@ class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
 
 
 class RequestEnded(Payload, frozen=True, tag=Kind.REQUEST_ENDED.value):
-    """The outcome of a request. `code` is its error code, or empty on success, and `text` its message or its JSON.
+    """The outcome of a request. On success, `code` is empty and `text` is the JSON response.
 
-    A `text` of None means that the request has changed nothing, and frees the key.
+    On failure, `code` and `text` are the error's code and message. If `text` is None, the request has changed nothing,
+    and its idempotency key can be used again.
     """
 
     who: str

@@ -32,19 +32,19 @@ from exchange.records.trading.rules import Rules
 STREAM = "refdata"
 
 REMEMBERED_ORDERS = "remembered_orders"
-"""The name of the LimitSet that sizes each participant's history of ClOrdIDs."""
+"""The name of the LimitSet for the number of past ClOrdIDs that a matcher remembers per participant."""
 
 REMEMBERED_ORDER_DAYS = "remembered_order_days"
-"""The name of the LimitSet that bounds the age of that history. A partition gets it only under the rules of 1.3."""
+"""The name of the LimitSet for the days that a matcher remembers a ClOrdID. It needs the rules of release 1.3."""
 
 STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
 
 REMEMBERED_TRADES = "remembered_trades"
-"""The name of the LimitSet that sizes the window of trades which can be busted or corrected."""
+"""The name of the LimitSet for the number of recent trades that can still be busted or corrected."""
 
 MAX_OPEN_ORDERS = "max_open_orders"
-"""The name of the LimitSet that bounds the open orders of a participant without a limit of its own."""
+"""The name of the LimitSet for the maximum number of open orders. A participant's own limit takes precedence."""
 
 RECORDS_PER_S = "records_per_s"
 """The name of the LimitSet that gives each participant's quota of records."""
@@ -53,22 +53,25 @@ TICK_INTERVAL_MS = "tick_interval_ms"
 """The name of the LimitSet that tells decoders how much time one clock tick stands for."""
 
 CONFIG = Origin.CONFIG.value
-"""The `who` of the records that a start publishes."""
+"""The `who` of the records that the venue publishes from its config when it starts."""
 
 _Text = Annotated[str, msgspec.Meta(min_length=1)]
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
 _Decimals = Annotated[int, msgspec.Meta(ge=0, le=MAX_SCALE)]
 
 ValidUnits = tuple[_Positive, _Decimals, _Positive, _Decimals]
-"""`Units` in an input record, where they are validated."""
+"""Like `Units`, but checked when it is decoded. Input records use this type."""
 
 
 class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
-    """Lists an instrument, or replaces its settings. New units or assets halt it and cancel its orders.
+    """Lists an instrument, or replaces its settings.
 
-    Under the rules of release 1.2, a contract's new description cancels its orders too.
-    A new listing starts in the scheduled phase, or halted if `halted` is set or the symbol was delisted here.
-    `quote_scale` is the number of decimal places of the quote asset, to which fees are rounded.
+    A change of the tick size, lot size or assets halts the instrument and cancels its orders. From the rules of release
+    1.2 on, a change of a contract's description cancels its orders too.
+
+    A new listing starts in the scheduled phase. It starts halted instead if `halted` is set, or if the symbol was
+    delisted from this partition before. `quote_scale` is the number of decimal places of the quote asset. Fees are
+    rounded to that many places.
     """
 
     instrument: Instrument
@@ -81,9 +84,11 @@ class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
 class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.value):
     """Ends trading in a listed instrument in this partition, and cancels its orders.
 
-    `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
-    With `settlement_price`, the ledger converts the positions in a cash-settled instrument, which ends for good.
-    `repeats` counts how often the operator has published that settlement again, because a decoder had skipped it.
+    - `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
+    - `settlement_price` settles a cash-settled instrument. The ledger converts its positions to cash at this price, and
+      the instrument can never be listed again.
+    - `repeats` is normally 0. If a decoder has skipped the settlement, the operator publishes it again with a higher
+      number.
     """
 
     symbol: _Text
@@ -97,8 +102,9 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
 class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
     """Ends trading in a contract, and publishes the price that it will pay. It replaces any earlier announcement.
 
-    It pays nothing. At the venue time `settles_at`, the operator service writes the InstrumentDelisted that does. In a
-    move, the new partition receives this record before the listing.
+    Nothing is paid yet. At the venue time `settles_at`, the operator service writes an InstrumentDelisted, which
+    settles the contract. If the contract moves to another partition, that partition receives this record before the
+    listing.
     """
 
     symbol: _Text
@@ -109,14 +115,19 @@ class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
 
 
 class PaymentHeld(ResultAnnounced, frozen=True, tag=Kind.PAYMENT_HELD.value):
-    """Replaces an announcement that fell due in safe mode or under the venue's kill switch, and has the same fields.
+    """Holds the payment of an announced result, which fell due in safe mode or under the venue's kill switch.
 
-    The price stays public, without a time. Only a later ResultAnnounced leads to a payment.
+    The record replaces the ResultAnnounced, and repeats its fields. Market data still shows the price, but no time of
+    payment. The contract is paid only after a new ResultAnnounced.
     """
 
 
 class PaymentDelaySet(Payload, frozen=True, tag=Kind.PAYMENT_DELAY_SET.value):
-    """Notes the delay of the announcement in the same plan, so that it can start again. Only the plan log has it."""
+    """Records the delay between a result's announcement and its payment. Only the plan log has this record.
+
+    It is in the same plan as the ResultAnnounced. If the payment is held, the operator service needs the delay to
+    restart it.
+    """
 
     symbol: _Text
     delay_s: _Positive
@@ -125,7 +136,10 @@ class PaymentDelaySet(Payload, frozen=True, tag=Kind.PAYMENT_DELAY_SET.value):
 
 
 class ResultWithdrawn(Payload, frozen=True, tag=Kind.RESULT_WITHDRAWN.value):
-    """Withdraws the announcement that has `price` and `settles_at`. The contract is halted, unless it has closed."""
+    """Withdraws the announced result that has this `price` and `settles_at`.
+
+    The contract is then halted, unless its closing time has passed.
+    """
 
     symbol: _Text
     price: DecimalText
@@ -143,9 +157,10 @@ class InstrumentDefaultsSet(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFAULTS_S
 
 
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
-    """Lets a participant trade, or replaces its settings. It keeps its first `user_partition`.
+    """Adds a participant, or replaces its settings.
 
-    The ledger deposits the `opening_balances` of its first record.
+    Only the participant's first record sets its `user_partition`, and only then does the ledger deposit the
+    `opening_balances`.
     """
 
     participant: Participant
@@ -154,7 +169,7 @@ class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
 
 
 class AccountSet(Payload, frozen=True, tag=Kind.ACCOUNT_SET.value):
-    """Registers an account. It keeps its first participant."""
+    """Registers an account to a participant. A later record cannot give the account to another participant."""
 
     account: Account
     who: str = CONFIG
@@ -193,7 +208,7 @@ class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
     """Sets the calendar from this record's sequencing time on (exchange.reference.trading_calendar).
 
     `zone` has the offsets of the calendar's time zone. `initial` is set if the partition has not listed an instrument
-    yet, and so has no day in progress.
+    yet. No trading day is in progress then, so the calendar applies without a transition.
     """
 
     calendar: Calendar
@@ -220,11 +235,12 @@ class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
 
 
 class SessionSet(Payload, frozen=True, tag=Kind.SESSION_SET.value):
-    """Lets a FIX session log on, or replaces its settings. Only the session's home partition has it.
+    """Adds a FIX session, or replaces its settings. Of the symbol partitions, only its home partition gets this record.
 
-    `password_hash` is an argon2 hash. `account_owners` and `session_owners` have the participant of each of its
-    `scope_accounts` and `scope_sessions`. The password and a drop copy's scope apply at once, and the other settings
-    from the next Logon.
+    `password_hash` is an argon2 hash. `account_owners` has the participant that owns each of the session's
+    `scope_accounts`, in the same order. `session_owners` does the same for `scope_sessions`.
+
+    A new password or drop-copy scope applies at once. The other settings apply from the next Logon.
     """
 
     session: Session
@@ -249,7 +265,8 @@ class SessionRemoved(Payload, frozen=True, tag=Kind.SESSION_REMOVED.value):
 
 
 class SessionDisabled(Payload, frozen=True, tag=Kind.SESSION_DISABLED.value):
-    """Logs a FIX session out and rejects its Logons or, with `disabled` false, accepts them again."""
+    """Disables a FIX session: it is logged out, and its Logons are rejected. With `disabled` false, enables it again.
+    """
 
     session: _Text
     disabled: bool
@@ -275,9 +292,10 @@ class TokenRevoked(Payload, frozen=True, tag=Kind.TOKEN_REVOKED.value):
 
 
 class JoiningOpened(Payload, frozen=True, tag=Kind.JOINING_OPENED.value):
-    """Lets anyone who has `join_code` become a participant with the keys of `participant`, except for its name.
+    """Lets anyone who has `join_code` become a participant. It replaces any earlier JoiningOpened.
 
-    It replaces any earlier terms. The code is stored as it is, because the hash of so short a text would not hide it.
+    `participant` is the template for the new participants: each gets its settings, but a name of its own. The code is
+    stored in clear text, because it is so short that a hash would not protect it.
     """
 
     participant: Participant
@@ -295,7 +313,7 @@ class JoiningClosed(Payload, frozen=True, tag=Kind.JOINING_CLOSED.value):
 
 
 class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value):
-    """Notes that a participant of the same plan has joined with a code."""
+    """Notes that a participant has joined with a code. It is in the same plan as the participant's ParticipantSet."""
 
     participant: _Text
     who: str = CONFIG
@@ -303,9 +321,10 @@ class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value)
 
 
 class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
-    """Enters or leaves safe mode, in which nothing trades, no announced result is paid and tokens can only restrict.
+    """Enters or leaves safe mode.
 
-    A release that does not know this record refuses to start the venue, as it does for a RulesSet.
+    In safe mode, nothing trades and no announced result is paid. A token may give only commands that restrict the venue
+    further. A release that does not know this record refuses to start the venue, as it does for a RulesSet.
     """
 
     active: bool

@@ -23,11 +23,14 @@ class RejectReason(IntEnum):
     UNKNOWN_PARTICIPANT = 1
     """The participant is not in this partition's reference data."""
     DUPLICATE_CL_ORD_ID = 2
-    """ClOrdID(11) belongs to a live order of this participant, or to a remembered terminal or rejected one."""
+    """The participant has already used this ClOrdID(11): for a live order, or for a recent terminal or rejected one."""
     LATE_ORDER = 54
     """The request was sequenced more than `stall_timeout_ms` after the gateway received it."""
     CLOCK_NOT_ACCEPTED = 194
-    """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time, so orders may be overdue to expire."""
+    """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time.
+
+    If that clock is right, the book may still hold orders that should have expired.
+    """
     STALE_ORDER = 15
     """The request was first sent more than `stale_after_s` ago, or was resent after a cancel on disconnect."""
     KILL_SWITCH = 65
@@ -47,7 +50,7 @@ class RejectReason(IntEnum):
     UNSUPPORTED_SIDE = 19
     """Side(54) is valid in FIX, but the venue does not offer it."""
     UNSUPPORTED_ORDER_TYPE = 4
-    """OrdType(40) is neither market nor limit."""
+    """OrdType(40) is not supported, or a replace would change the order's type."""
     UNSUPPORTED_TIME_IN_FORCE = 5
     """TimeInForce(59) is not supported or, in a replace, is not valid for a resting order."""
     UNSUPPORTED_TERM = 16
@@ -67,11 +70,14 @@ class RejectReason(IntEnum):
     QUANTITY_TOO_LARGE = 12
     """OrderQty(38) exceeds the instrument's maximum order size."""
     INVALID_EXPIRY = 80
-    """A GTD order has no ExpireTime(126) or ExpireDate(432), has both, or has expired; or another order has one."""
+    """A GTD order lacks exactly one of ExpireTime(126) and ExpireDate(432), or has expired already.
+
+    Also used if an order that is not GTD has either field.
+    """
     INVALID_STOP_PRICE = 81
     """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""
     INVALID_MAX_FLOOR = 82
-    """MaxFloor(111) exceeds OrderQty(38), or the order cannot rest with a limit price."""
+    """MaxFloor(111) exceeds OrderQty(38), or is set on an order that cannot rest in the book with a limit price."""
     PRICE_ABOVE_MAXIMUM = 34
     """Price(44), StopPx(99) or the price of a correction is above the most that the contract can pay."""
     UNKNOWN_ACCOUNT = 14
@@ -129,22 +135,26 @@ class RejectReason(IntEnum):
 
 
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
-"""Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
+"""The rejects of the gateway's admission checks. They depend on timing, so the member may use the ClOrdID again."""
 
 
 class RejectCategory(Enum):
-    """Why a request was rejected. It decides what a rejected cancel/replace does to its order (refused_replaces.py)."""
+    """What a reject is due to. For a cancel/replace, this decides what happens to the order (refused_replaces.py)."""
 
     LOAD = auto()
-    """Time or load. The venue has not looked at the request's terms."""
+    """The request was too late, or the venue or the session was too busy. The request's terms were not checked."""
     STATE = auto()
     """The state of the market, or a limit. The same request could be accepted at another time."""
     REQUEST = auto()
-    """The request is wrong in itself, or a sandbox's script or a quarantine says that it must have no effect."""
+    """The request is invalid in itself. Rejects by a sandbox's script or by a quarantine also count as this."""
 
 
 def _classify(reason: RejectReason) -> RejectCategory:
-    """Return a reason's category. There is no default, so that a new reason cannot leave a quote at its old price."""
+    """Return a reason's category.
+
+    There is no default, so mypy forces a choice for each new reason. With the wrong category, a rejected replace would
+    leave a member's quote in the book at its old price.
+    """
     match reason:
         case (
             RejectReason.THROTTLED
@@ -216,7 +226,7 @@ def _classify(reason: RejectReason) -> RejectCategory:
 
 
 REJECT_CATEGORIES = {reason: _classify(reason) for reason in RejectReason}
-"""Old logs depend on these, so a released reason can get another category only under new rules."""
+"""The category of each reason. Replays of old logs depend on it, so a change requires a new value of Rules."""
 
 UNIT_REJECTS = frozenset(
     (

@@ -18,18 +18,20 @@ STREAM = "script"
 COUNTERPARTY = "HOUSE"
 """The participant on the other side of every scripted fill. It has no session."""
 LATEST_ORDER = -2
-"""As a step's `order_position`: the order that the latest step has entered, whose position the writer cannot know yet.
+"""A value of a step's `order_position` that means the most recently released order.
 
-That step is a ReleaseRequest of a NewOrder without `is_rejected`. If the matcher has rejected it, there is no order.
+The sandbox uses it when it writes a step before it knows the order's position. The order is that of the latest
+ReleaseRequest with a NewOrder and without `is_rejected`. If the matcher rejected that order, the step finds none.
 """
 
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
 
 
 class OrderStep(Payload, frozen=True):
-    """The base of the steps about the order at `order_position`, which is None if there is no such order yet.
+    """The base of the steps that concern an order. `order_position` is None if the order does not exist yet.
 
-    `overrides` applies to this step's report, and `status` until the order's next step. See OrderOptions for both.
+    `overrides` changes the fields of this step's report. `status` is the order's status until its next step. See
+    OrderOptions for both.
     """
 
     participant: str
@@ -39,9 +41,10 @@ class OrderStep(Payload, frozen=True):
 
 
 class ReleaseRequest(OrderStep, frozen=True, tag=Kind.RELEASE_REQUEST.value):
-    """Executes a request of `session` or, with `is_rejected`, rejects it. `held` is the position of its HeldRequest.
+    """Executes a held request of `session`, or rejects it if `is_rejected` is set.
 
-    A new order has its overrides and its status in its own options.
+    `held` is the position of the HeldRequest. A new order does not use the step's `overrides` and `status`, but those
+    in its own OrderOptions.
     """
 
     session: str
@@ -51,7 +54,10 @@ class ReleaseRequest(OrderStep, frozen=True, tag=Kind.RELEASE_REQUEST.value):
 
 
 class FillOrder(OrderStep, frozen=True, tag=Kind.FILL_ORDER.value):
-    """Trades `quantity` lots at `price` ticks with COUNTERPARTY. Only a late fill applies to an ended order."""
+    """Fills the order against COUNTERPARTY, with `quantity` lots at `price` ticks.
+
+    An order that has ended can be filled only if `is_late` is set.
+    """
 
     quantity: _Positive
     price: _Positive
@@ -63,7 +69,10 @@ class EndOrder(OrderStep, frozen=True, tag=Kind.END_ORDER.value):
 
 
 class RestateOrder(OrderStep, frozen=True, tag=Kind.RESTATE_ORDER.value):
-    """Reports a live order. A scripted one can get a new total `quantity` in lots and a new `price` in ticks."""
+    """Sends a report of a live order.
+
+    If the order is scripted, the step can also change its total `quantity` in lots and its `price` in ticks.
+    """
 
     quantity: _Positive | None = None
     price: _Positive | None = None
@@ -76,11 +85,13 @@ class AmendFill(OrderStep, frozen=True, tag=Kind.AMEND_FILL.value):
 
 
 class SendMessage(OrderStep, frozen=True, tag=Kind.SEND_MESSAGE.value):
-    """Sends a FIX message to `session`, in its place among the reports. See ScriptedMessage for the fields.
+    """Sends a FIX message to `session`, in sequence with its reports. See ScriptedMessage for the fields.
 
-    With an `order_position`, the sandbox takes over that live order: the matcher first cancels it, without a report.
-    The last two fields are for the sandbox alone. `held` is the position of the HeldRequest that the message answers,
-    and `order_key` names the order that it reports.
+    If `order_position` is set, the sandbox takes that live order over from the matcher. The matcher first cancels the
+    order, and no FIX session gets a report of that cancel.
+
+    Only the sandbox reads the last two fields. `held` is the position of the HeldRequest that the message answers, and
+    `order_key` names the order that the message reports.
     """
 
     session: str

@@ -6,10 +6,10 @@ from exchange.runtime.times import UtcNs
 
 
 class Terms(Options, frozen=True):
-    """What an instrument is about, and how it ends. Prices and quantities are decimal text.
+    """An instrument's description, its limits, and the state of its settlement. Prices and quantities are decimal text.
 
     `announced_price` will be paid at `settles_at`, unless the operator replaces or withdraws it. While the payment is
-    held, `settles_at` is None. The payment clears both, and sets `settlement_price`.
+    held, `settles_at` is None. After the payment, both are None, and `settlement_price` is the price that was paid.
     """
 
     cash_settled: bool = False

@@ -2,9 +2,12 @@
 
 A Report is forwarded to its participant unchanged. A Trade becomes one Fill for each side.
 
-The tape states every change of the displayed book, so that readers need not know the order types (decision 57). An
-OrderChange, a Trade or an OrderDisplayed gives what its orders display afterwards. An event is everything that one
-order, command or uncross changes: it continues while such a record lacks `ends_event`, and any other record ends it.
+The tape states every change of the displayed book, so that its readers need not know the order types (decision 57).
+Three kinds of record change the book: an OrderChange, a Trade and an OrderDisplayed. Each states the price and quantity
+that its orders display afterwards.
+
+An *event* is everything that one order, command or uncross changes. The book is consistent only between events. An
+event continues after an OrderChange or a Trade whose `ends_event` is false. Any other record ends it.
 """
 
 from collections.abc import Callable
@@ -64,17 +67,21 @@ class CancelReason(IntEnum):
     STOP_OUTSIDE_BAND = 11
     """The limit price of a stop-limit order was outside the price band when the order was triggered."""
     AUCTION_NOT_STARTED = 12
-    """The order would have caused a volatility auction, which it may not."""
+    """The rest of the order would have traded outside the band, but was not allowed to start a volatility auction."""
     THROUGH_BAND = 13
-    """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
+    """The order rested beyond the price band: a bid above it, or an offer below it.
+
+    An incoming order reached it, but could not start a volatility auction.
+    """
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
     REPLACE_REFUSED = 15
-    """A replace was refused, and the order could have traded on terms that it does not allow."""
+    """A replace was refused, and the unchanged order would have carried more risk than the replace asked for."""
     INSUFFICIENT_CREDIT = 33
-    """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
+    """A credit-checked participant lacks the funds for the rest of a market order, or for an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
-    """The partition's budget did not cover a market buy that could not wait for the participant's other funds."""
+    """A market buy used up this partition's budget, and could not wait for more. The participant may have other funds.
+    """
     BUDGETS_SUSPENDED = 35
     """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
     CREDIT_CHECK_ENDED = 36
@@ -82,7 +89,7 @@ class CancelReason(IntEnum):
     CONTRACT_CLOSED = 37
     """The instrument reached its closing time, or its result was announced."""
     THROTTLED = 51
-    """The order needed a long search of the book, and its participant had used up its quota for searches."""
+    """Matching the order needed a long search of the book, and the participant had used up its quota for searches."""
     INSTRUMENT_CHANGED = 60
     """The operator changed the instrument's tick size, lot size or assets."""
     DELISTED = 61
@@ -127,7 +134,10 @@ class Report(TapeRecord, frozen=True):
 
 
 class Response(Report, frozen=True):
-    """The base of the responses that are not an OrderReport. The session, route and these fields are the request's."""
+    """The base of the responses that are not an OrderReport.
+
+    `session`, `route`, `sequence_index` and `msg_seq_num` are copied from the request.
+    """
 
     sequence_index: int
     msg_seq_num: int
@@ -152,8 +162,11 @@ class OrderReport(Report, frozen=True):
 class OrderChange(OrderReport, frozen=True, kw_only=True):
     """The base of the reports that can change the book.
 
-    `display` is None if the order is not in the book after this record: it has ended, waits outside the book, or has
-    yet to trade on entry. `ends_event` is whether the book is complete, so that it can be published.
+    `display` is the price and quantity that the order displays after this record. It is None if the order is not in the
+    book: it has ended, it waits outside the book, or it is an incoming order that has yet to match.
+
+    `ends_event` is whether this is the last record of its event. Only then is the book consistent, and may be
+    published.
     """
 
     display: Display | None = None
@@ -180,7 +193,8 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     """An order was rejected. It still has an OrderID.
 
     `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
-    `amounts` is that of an InvalidOrder. `parked_at` is the position of an order that has waited for funds.
+    `amounts` is copied from an InvalidOrder. If the order was rejected after it had waited for funds, `parked_at` is
+    the position at which it was entered.
     """
 
     cl_ord_id: str
@@ -222,8 +236,11 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
     """Two orders traded `quantity` lots at `price` ticks. `number` counts the trades of this cause from 1.
 
     In continuous trading, `maker` rested and set the price, and `taker` is the aggressor. An auction has no aggressor:
-    `maker` is the buy order and `taker` the sell order. `ordinal` is the maker's report, `ordinal + 1` the taker's.
-    See OrderChange for the last three fields. The display of an iceberg includes its refill.
+    `maker` is the buy order and `taker` the sell order. The maker's report has `ordinal`, and the taker's `ordinal +
+    1`.
+
+    See OrderChange for the last three fields. If the trade used up an iceberg's peak, the iceberg's display is already
+    that of its next peak.
     """
 
     number: int
@@ -244,11 +261,13 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
 
 
 class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
-    """The operator busted or corrected a trade. `ordinal` is the maker's report, `ordinal + 1` the taker's.
+    """The operator busted or corrected a trade. The maker's report has `ordinal`, and the taker's `ordinal + 1`.
 
-    `trade_cause`, `trade_number` and `trade_time` are those of the Trade. `ref_cause` and `ref_ordinal` identify the
-    maker's latest report of it: the Trade or an earlier correction. `price` and `quantity` replace `old_price` and
-    `old_quantity`; a bust keeps the price and has quantity 0. Each half has its order's state after the amendment.
+    - `trade_cause`, `trade_number` and `trade_time` are those of the original Trade.
+    - `ref_cause` and `ref_ordinal` identify the maker's previous report of the trade: the fill or an earlier
+      correction.
+    - `price` and `quantity` replace `old_price` and `old_quantity`. A bust keeps the price and has quantity 0.
+    - `maker` and `taker` have the state of each order after the amendment.
     """
 
     trade_cause: int
@@ -310,8 +329,9 @@ class ReplaceRejected(RequestRejected, frozen=True, tag=Kind.REPLACE_REJECTED.va
 class OrderReplaced(OrderChange, frozen=True, tag=Kind.ORDER_REPLACED.value):
     """An order was replaced. The fields hold its new attributes and ClOrdID; any resulting trades follow.
 
-    `session` entered the order. `orig_cl_ord_id` is the previous ClOrdID. The quantity is the new total, or `cum_qty`
-    if that is greater, in which case the order is filled. `keeps_priority` is whether the order kept its time priority.
+    `session` entered the order. `orig_cl_ord_id` is the previous ClOrdID. `keeps_priority` is whether the order kept
+    its time priority. If the replace asked for a total below `cum_qty`, the order's quantity is `cum_qty`, and the
+    order is filled.
     """
 
     requester: Requester
@@ -339,7 +359,10 @@ class OrderReduced(OrderChange, frozen=True, tag=Kind.ORDER_REDUCED.value):
 
 
 class OrderCapped(OrderChange, frozen=True, tag=Kind.ORDER_CAPPED.value):
-    """An order that enters the book next was lowered to the position that it closes, because of `max_notional`."""
+    """A stop or at-the-close order was reduced just before it entered the book, because it exceeded `max_notional`.
+
+    Such an order may exceed the limit if it closes a position. Its new quantity is the position that is left to close.
+    """
 
 
 class OrderRestricted(OrderChange, frozen=True, tag=Kind.ORDER_RESTRICTED.value):
@@ -349,7 +372,8 @@ class OrderRestricted(OrderChange, frozen=True, tag=Kind.ORDER_RESTRICTED.value)
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
     """An order joins the book with `quantity` lots, which ends the event. It is not a report, and takes no ordinal.
 
-    Written only if the preceding record is not about this order, and so cannot state its display.
+    Usually the order's own report or last trade states what it displays. This record is written only if the preceding
+    record is about another order.
     """
 
     order_position: int
@@ -473,16 +497,21 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
 
 
 class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
-    """An instrument has new terms. It takes no ordinal. A first listing that is not halted has no such record."""
+    """An instrument has new terms. The record takes no ordinal.
+
+    It is not written when an instrument is first listed, unless it starts halted. Market data then takes the terms from
+    the InstrumentSet.
+    """
 
     symbol: str
     terms: Terms
 
 
 class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
-    """An instrument's price band and the end of its auction, after all other output of the cause. It takes no ordinal.
+    """An instrument's price band and the end of its auction. The record takes no ordinal.
 
-    `band` is None if there is none, or if the phase accepts no orders. `auction_end` is None without a time limit.
+    It follows all other records of its cause. `band` is None if the instrument has no band, or if its phase accepts no
+    orders. `auction_end` is None unless the instrument is in an auction with a time limit.
     """
 
     symbol: str
@@ -501,7 +530,7 @@ class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTE
 
 
 class ContractSettled(TapeRecord, frozen=True, tag=Kind.CONTRACT_SETTLED.value):
-    """A cash-settled instrument was delisted, and its positions are worth `price`, as (mantissa, decimals)."""
+    """A cash-settled instrument was delisted and settled. `price` is the settlement price, as (mantissa, decimals)."""
 
     symbol: str
     price: tuple[int, int]
@@ -519,13 +548,17 @@ class PositionSettled(TapeRecord, frozen=True, tag=Kind.POSITION_SETTLED.value):
 
 
 class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
-    """A report for the ledger, which must receive it in order with the trades. It takes no ordinal."""
+    """A report to the ledger about a credit budget. It takes no ordinal.
+
+    It is on the tape so that the ledger receives it in order with the trades.
+    """
 
     report: BudgetReport
 
 
 class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):
-    """A kill switch was activated or lifted. The cancels of `orders` orders precede this record."""
+    """A kill switch was activated or lifted. `orders` is the number of orders that it canceled just before this record.
+    """
 
     scope: KillScope
     name: str
@@ -594,10 +627,11 @@ decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayloa
 
 _WITH_REQUESTER = (OrderCanceled, OrderReplaced)
 _REQUEST_SOURCES = (Requester, Response, OrderAccepted, StatusReport)
-"""Constants, because a union would be built again in each call."""
+"""The classes that `find_request` tests for. An inline union would be built again in every call."""
 
 
 def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:
-    """Return what identifies the member's request that a record answers, or None if the record is unsolicited."""
+    """Return the object whose fields identify the request that a record answers, or None if the record is unsolicited.
+    """
     source = record.requester if isinstance(record, _WITH_REQUESTER) else record
     return source if isinstance(source, _REQUEST_SOURCES) else None

@@ -1,8 +1,11 @@
 """Records of the `<symbol partition>/<participant>` streams in a user partition: each participant's reports.
 
-Tape records about a participant's orders and requests arrive unchanged, except that a Trade becomes one Fill per side
-that the participant owns, without the counterparty. Every participant receives a ContractSettled, and each holder
-then a PositionSettled. Records about the symbol partition itself are written once, to `<symbol partition>/*`.
+Tape records about a participant's orders and requests arrive unchanged. The exception is a Trade: each side gets a
+Fill, which does not name the counterparty.
+
+When a contract is settled, every participant receives a ContractSettled. Each holder of a position then receives a
+PositionSettled. Heartbeats concern the whole symbol partition, so they are written only once, to `<symbol
+partition>/*`.
 """
 
 from collections.abc import Callable
@@ -44,9 +47,9 @@ class Fill(OrderReport, frozen=True, tag=Kind.FILL.value):
 
 
 class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
-    """One order's half of a TradeAmended, which describes the fields. A bust has `quantity` 0.
+    """One order's half of a bust or a correction. See TradeAmended for the fields. A bust has `quantity` 0.
 
-    `ref_cause` and `ref_ordinal` identify this order's latest report of the trade, and form the ExecRefID(19).
+    `ref_cause` and `ref_ordinal` identify this order's previous report of the trade, and form the ExecRefID(19).
     """
 
     trade_cause: int
@@ -69,12 +72,12 @@ class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
 
 
 class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
-    """A matcher heartbeat, seen downstream: everything below `symbol_position` has been delivered.
+    """A matcher heartbeat that the user partitioner has forwarded. It has delivered everything below `symbol_position`.
 
-    `sequencing_time` is that of the clock tick which the matcher acknowledged.
+    `sequencing_time` is the time of the clock tick that the matcher acknowledged.
 
-    Heartbeats have a shared stream, so that a member's history does not grow with uptime and the cost of a clock tick
-    does not grow with the number of members.
+    Heartbeats go to one shared stream per user partition. If each member's stream had them, those streams would grow
+    even without trading, and each clock tick would cost a record per member.
     """
 
     symbol_position: int
@@ -84,7 +87,8 @@ class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
 class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     """The record at `symbol_position` was quarantined and not delivered.
 
-    Every participant of the symbol partition receives this, because the recipient of an unread record is unknown.
+    The user partitioner has not read that record, and so does not know its recipient. It therefore sends this notice to
+    every participant of the symbol partition.
     """
 
     symbol_position: int
