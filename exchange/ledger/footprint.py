@@ -1,4 +1,8 @@
-"""What an operation may read or change, which decides whether two operations must keep their order."""
+"""Finds what a ledger operation may read or change: its *footprint*.
+
+While a submission waits for funds, later submissions may overtake it, unless they depend on it. Two operations depend
+on each other if they share a *subject*, such as an account or a hold.
+"""
 
 from collections.abc import Callable, Container, Iterable
 from typing import assert_never
@@ -26,11 +30,11 @@ from exchange.records.ledger.operations import (
 )
 
 Subject = tuple[str, str]
-"""A kind of thing, such as ACCOUNT, and its name. Operations with a common subject depend on each other."""
+"""Something that an operation reads or changes, as (kind, name). An example is (ACCOUNT, "ACME")."""
 
 ACCOUNT, HOLD, REFERENCE = "account", "hold", "reference"
 STANDING = "standing"
-"""Whether an account exists, and whether it is frozen."""
+"""The kind of subject for whether an account exists and whether it is frozen, as opposed to its balances."""
 _FUNCTION = "function"
 _ASSET = "asset"
 _TRANSACTION = "transaction"
@@ -39,7 +43,8 @@ _TRANSACTION = "transaction"
 class Footprint:
     """The subjects of an operation, and the funds that it may take.
 
-    `find_parties` returns the accounts of the hold with a given name, and `assets` has the assets that are defined.
+    `find_parties` takes the name of a hold, and returns the hold's source and target. `assets` has the assets that are
+    defined.
     """
 
     def __init__(
@@ -91,7 +96,11 @@ class Footprint:
                 assert_never(operation)
 
     def _add_call(self, call: CallFunction) -> None:
-        """Add a call, which shares its function's state with the other calls, and may take any amount."""
+        """Add the subjects and debits of a function call.
+
+        The function is a subject, because all its calls share its state. The amounts are unknown until it runs, so
+        assume that it takes the maximum from every account.
+        """
         self.subjects[_FUNCTION, call.name] = None
         self._add_accounts(*call.accounts)
         for asset in call.assets:
@@ -106,9 +115,9 @@ class Footprint:
 
     def _add_accounts(self, *accounts: str) -> None:
         for account in accounts:
-            if account != EXTERNAL:  # it never lacks funds
+            if account != EXTERNAL:  # @external never lacks funds, so the order of its entries does not matter
                 self.subjects[ACCOUNT, account] = None
 
     def _add_asset(self, asset: str) -> None:
-        if asset not in self._assets:  # one that is defined never changes
+        if asset not in self._assets:  # an asset never changes once it is defined
             self.subjects[_ASSET, asset] = None

@@ -1,7 +1,8 @@
-"""What each account's trades in an asset have paid and received, and their average price. Sans-I/O.
+"""Tracks the cash flows of each account's trades in an asset, and the average price of its position. Sans-I/O.
 
-An average depends on the order of the trades, so a bust cannot simply be subtracted from it. The latest trades are
-therefore kept, and the average is computed from them when it is asked for.
+The average price depends on the order of the trades, so a busted trade cannot simply be subtracted from it. A holding
+therefore keeps its latest trades one by one, where a bust or a correction can still change them. Only older trades are
+summed up. A query computes the average from that sum and the latest trades.
 """
 
 from collections.abc import Iterable
@@ -15,7 +16,10 @@ from exchange.records.ledger.trades import TradeCorrected, TradeExecuted
 from exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
 
 RESTATABLE_TRADES = 10
-"""A holding keeps at least this many trades, and fewer than twice as many. Changing it changes the snapshots."""
+"""The number of latest trades that a holding keeps one by one. It may keep up to twice as many before it sums them up.
+
+Changing this number changes the snapshots.
+"""
 
 
 class Lot(msgspec.Struct, array_like=True, gc=False):
@@ -31,21 +35,21 @@ class Lot(msgspec.Struct, array_like=True, gc=False):
 
 
 class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A net traded quantity. `price` is its exact average price in `quote`, or None if that is unknown."""
+    """A net position and its average price. `price` is an exact amount of `quote`, or None if it is unknown."""
 
     quantity: Amount = 0
     price: Amount | None = None
     quote: str = ""
 
     def add(self, lots: Iterable[Lot]) -> "Cost":
-        """Return the cost after more trades. One that only reduces the position leaves the average as it is."""
+        """Return the cost after more trades. A trade that only reduces the position keeps the average price."""
         position, average, quote = int(self.quantity), None if self.price is None else int(self.price), self.quote
         for lot in lots:
             before, change = position, int(lot.quantity)
             position, price = before + change, int(lot.price) * EXACT_UNITS[lot.price_decimals]
             if not position:
                 average = None
-            elif before * position <= 0:  # it opens or reverses the position
+            elif before * position <= 0:  # the trade opens a position, or flips it between long and short
                 average, quote = price, lot.quote
             elif before * change > 0 and average is not None:
                 average = (average * before + price * change) // position if lot.quote == quote else None
@@ -53,9 +57,12 @@ class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Holding(msgspec.Struct, array_like=True, gc=False):
-    """An account's trades in one base asset, in minor units: the `recent` ones, and the cost of those before.
+    """An account's trades in one base asset. Quantities are in minor units.
 
-    `flows` has the sum of their entries by asset, with fees and settlements. It is None if some were not counted.
+    - `flows`: by asset, the sum of the account's entries for these trades, including fees and settlements. It is None
+      if some trades were not counted.
+    - `earlier`: the position and average price after the older trades.
+    - `recent`: the trades since then.
     """
 
     flows: dict[str, Amount] | None = msgspec.field(default_factory=dict)
@@ -63,12 +70,15 @@ class Holding(msgspec.Struct, array_like=True, gc=False):
     recent: list[Lot] = []
 
     def forget_older(self) -> None:
-        """Keep only the latest RESTATABLE_TRADES, and the cost of the others."""
+        """Keep only the latest RESTATABLE_TRADES trades in `recent`, and add the others to `earlier`."""
         self.earlier = self.earlier.add(self.recent[:-RESTATABLE_TRADES])
         del self.recent[:-RESTATABLE_TRADES]
 
     def restate(self, change: Lot) -> None:
-        """Add to a trade's quantity, and replace its price. If it is not recent, the average becomes unknown."""
+        """Apply a bust or a correction. `change` has the change of the trade's quantity, and its new price.
+
+        If the trade is too old to be in `recent`, the average price becomes unknown.
+        """
         for lot in self.recent:
             if (lot.stream, lot.cause, lot.number) == (change.stream, change.cause, change.number):
                 lot.quantity = pack_amount(int(lot.quantity) + int(change.quantity))
@@ -78,11 +88,11 @@ class Holding(msgspec.Struct, array_like=True, gc=False):
 
 
 Holdings = dict[str, dict[str, Holding]]
-"""By account and base asset."""
+"""All holdings, by account and then by base asset."""
 
 
 def record_trade(holdings: Holdings, transaction: Transaction) -> None:
-    """Count a booked trade, bust or correction. This runs for every trade, so it avoids calls."""
+    """Add a booked trade, bust or correction to the holdings. This runs for every trade, so helpers are inlined."""
     trade, entries = transaction.operation, transaction.entries
     assert isinstance(trade, TradeExecuted)
     base, is_own = entries[0].asset, trade.buyer == trade.seller
@@ -101,7 +111,7 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
         if is_own:
             break  # a self-trade changes no position
         quantity = entries[side].amount
-        if type(trade) is TradeCorrected:  # that entry reverses the old quantity
+        if type(trade) is TradeCorrected:  # one entry reverses the old quantity, and another books the new one
             quantity = pack_amount(int(quantity) + int(entries[ENTRIES_BEFORE_FEES + side].amount))
         lot = Lot(
             transaction.source, trade.cause, trade.number, quantity, trade.price, trade.price_decimals, trade.quote
@@ -115,7 +125,7 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
 
 
 def record_settlement(holdings: Holdings, contract: str, entries: Iterable[Entry]) -> None:
-    """Count the conversion of positions to cash, which closes them."""
+    """Close the holdings whose positions in `contract` were converted to cash, and add the entries to their flows."""
     for entry in entries:
         if entry.account not in RESERVED_ACCOUNTS:
             holding = holdings.setdefault(entry.account, {}).setdefault(contract, Holding())

@@ -8,17 +8,20 @@ class LedgerLimits:
     """Each limit is published as a LimitSet record with the field's name."""
 
     deduplication_window: int = 1_000_000
-    """References and the names of closed holds are remembered for between one and two times this many operations."""
+    """Number of later operations for which a reference or a closed hold is remembered. It may stay twice as long."""
     ledger_accounts: int = 1_000_000
-    """Maximum number of accounts. Opening another is rejected, except for a participant."""
+    """Maximum number of accounts. Opening another is rejected, unless it is the account of a participant."""
     ledger_assets: int = 10_000
-    """Maximum number of assets. Defining another is rejected, except for an instrument."""
+    """Maximum number of assets. Defining another is rejected, unless an instrument needs it."""
     open_holds: int = 1_000_000
     """Maximum number of open holds. Placing another is rejected."""
     hold_expiries_per_tick: int = 1_000
-    """Maximum holds that a clock tick releases; the rest follow later. The default is for a tick every 100 ms."""
+    """Maximum number of expired holds that one clock tick releases. The default assumes a tick every 100 ms."""
     remembered_reversals: int = 100_000
-    """Number of reversed ids kept. Beyond it the lowest is dropped, and no transaction up to it can be reversed."""
+    """Number of reversed transactions that are remembered, so that none is reversed twice.
+
+    Beyond the limit, the one with the lowest id is forgotten. No transaction up to that id can then be reversed.
+    """
     ledger_functions: int = 256
     """Maximum number of function names, including removed ones. Registering another is rejected."""
     function_values: int = 1_000_000

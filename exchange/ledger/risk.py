@@ -21,7 +21,10 @@ VERSION = 5
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
 
 _OWN_SOURCE = OWN_SOURCE.encode()
-"""Occurs in every encoded transaction that adjusts budgets or converts positions. The others are not decoded."""
+"""Bytes that occur in every transaction that adjusts budgets or converts positions.
+
+A payload without them has nothing to relay, so the decoder skips it without decoding it.
+"""
 
 
 class RiskDecoder:

@@ -61,7 +61,10 @@ STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""
 
 REFERENCE_BUCKETS = 16_384
-"""A lookup by reference reads one in this many of the transactions that have a reference."""
+"""The number of hash buckets for references.
+
+The transactions of each bucket form a linked list in the log. A lookup by reference reads only one such list.
+"""
 
 _TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
@@ -81,11 +84,14 @@ class Account(msgspec.Struct, array_like=True, gc=False):
 
 
 class Reversals(msgspec.Struct, array_like=True):
-    """The `limit` highest reversed ids, in ascending order. Nothing is known about those up to `forgotten_through`."""
+    """The transactions that have been reversed. Only the `limit` highest ids are remembered, in ascending order.
+
+    For an id up to `forgotten_through`, it is unknown whether the transaction was reversed.
+    """
 
     ids: list[int] = []
     reversed_by: dict[int, int] = {}
-    """The id of the reversal of each."""
+    """For each reversed transaction, the id of the transaction that reversed it."""
     forgotten_through: int = 0
     limit: int = LedgerLimits().remembered_reversals
 
@@ -100,7 +106,10 @@ class Reversals(msgspec.Struct, array_like=True):
 
 
 class Revocations(msgspec.Struct, array_like=True):
-    """The exact amounts by asset that a block has taken from the budgets of one partition, through `last_id`."""
+    """The budgets that were revoked from one symbol partition because an account was blocked.
+
+    `amounts` has the exact amounts, by asset. `last_id` is the transaction of the latest revocation.
+    """
 
     amounts: dict[str, Amount] = {}
     last_id: int = 0
@@ -122,7 +131,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     """The frozen accounts, each with the id of the transaction that froze it."""
     reversals: Reversals = msgspec.field(default_factory=Reversals)
     last_uses: dict[int, int] = {}
-    """By bucket, the id of the latest transaction that was the first use of its reference."""
+    """By hash bucket, the latest transaction that used a new reference. It is the head of the bucket's linked list."""
     holds: dict[str, Hold] = {}
     """The open holds."""
     functions: dict[str, FunctionChanged] = {}
@@ -134,34 +143,40 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
     last_alert: int = 0
     """The id of the latest transaction with alerts, or 0."""
     budgets: dict[str, dict[str, dict[str, BudgetChanged]]] = {}
-    """By account, symbol partition and asset, for the credit-checked participants that have sent an order."""
+    """The credit budgets, by account, symbol partition and asset. A budget exists from its matcher's first request."""
     credit_lines: dict[str, dict[str, Amount]] = {}
-    """By account and asset. Every participant has a table, which may be empty."""
+    """The credit lines in minor units, by account and asset. Every participant has an entry, even without any line."""
     contracts: dict[str, Contract] = {}
-    """By asset."""
+    """The cash-settled contracts, by asset."""
     remainders: dict[tuple[str, str], Amount] = {}
-    """The exact amounts by account and asset, unless they are 0."""
+    """By account and asset, the fraction of a minor unit that rounding has left over, as an exact amount. Never 0."""
     lost_ids: list[tuple[int, int]] = []
-    """The half-open ranges of ids that accepted losses have skipped, in ascending order."""
+    """The ranges [first, end) of transaction ids that were skipped after a data loss, in ascending order."""
     rules: int = Rules.RELEASE_1_0
     checked: dict[str, None] = {}
-    """The credit-checked participants. It is empty under the rules of release 1.0, which block no overdrawn account."""
+    """The credit-checked participants. Empty under the rules of release 1.0, which do not block overdrawn accounts."""
     overdrawn: dict[str, int] = {}
-    """Those that are beyond a line, each with the id of the transaction since which it has been."""
+    """The credit-checked participants that are beyond a credit line, each with the transaction that began this."""
     max_prices: dict[str, Amount] = {}
     """For each collateralized contract, the most that one minor unit can pay, as an exact amount."""
     converting: dict[str, str] = {}
-    """For each contract with positions to convert, the symbol partition through which their holders hear of that."""
+    """The settled contracts that still have positions to convert, each with the symbol partition that tells holders."""
     unconfirmed: dict[str, dict[str, Revocations]] = {}
-    """By account and symbol partition, the revocations since which the matcher has responded to no recall."""
+    """By account and symbol partition, the revocations that the matcher is not yet known to have received.
+
+    A revocation is confirmed once the matcher has responded to a later recall.
+    """
     last_trades: dict[str, tuple[int, int]] = {}
-    """By trades stream, the cause and the number of its latest trade. Members' reads wait for this (decision 204)."""
+    """By trades stream, the cause and the number of the latest trade that was booked.
+
+    A member's balance query waits until this covers the fills that the member has been sent (decision 204).
+    """
     amendments: dict[str, dict[str, int]] = {}
-    """By trades stream and account, the number of busts and corrections since that trade."""
+    """By trades stream and account, the number of busts and corrections since the trade in `last_trades`."""
     trades_noted_since: UtcNs | None = None
-    """The time before which these two tables may have missed a trade. None under the rules of release 1.0."""
+    """The time since which `last_trades` and `amendments` are complete. None under the rules of release 1.0."""
     holdings: Holdings = {}
-    """It is empty under the rules of release 1.0."""
+    """The cash flows and average prices of each account's trades. Empty under the rules of release 1.0."""
 
     @property
     def count(self) -> int:
@@ -175,7 +190,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return transaction_id - 1 - sum(end - first for first, end in self.lost_ids if end <= transaction_id)
 
     def find_last_id(self, stream_end: int) -> int:
-        """Return the id of the last transaction below a stream end, which may be beyond the applied ones."""
+        """Return the id of the last transaction below `stream_end`. That transaction need not have been applied yet."""
         last_id = stream_end
         for first, end in self.lost_ids:
             if last_id >= first:
@@ -195,7 +210,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return int(self.credit_lines.get(account, {}).get(asset, 0))
 
     def sum_budgets(self, account: str, asset: str) -> int:
-        """Return the exact amount that the matchers may still spend. The balance already shows an overspent budget."""
+        """Return the exact amount that the matchers may still spend.
+
+        A negative budget counts as 0, because what was overspent has already been taken from the balance.
+        """
         budgeted = 0
         if account in self.budgets:
             for budgets in self.budgets[account].values():
@@ -218,12 +236,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return max(0, -proceeds)
 
     def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
-        """Return the exact amount that budgets and settlements leave of `available` minor units. It may be negative."""
+        """Return the exact amount that is left of `available` minor units after budgets and settlement debts.
+
+        The result may be negative.
+        """
         funds = to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0))
         return funds - self.find_settlement_debt(account, asset) - self.sum_budgets(account, asset)
 
     def find_spare(self, account: str, asset: str) -> int:
-        """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
+        """Return an account's *spare* funds: its available balance plus its credit line, minus its budgets.
+
+        The result is an exact amount, and may be negative. A blocked account is treated as having no funds.
+        """
         if self.is_blocked(account):
             return -self.sum_budgets(account, asset)
         total, held = self.accounts[account].balances.get(asset, (0, 0))
@@ -236,25 +260,27 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             return budgeted
         total, held = self.accounts[account].balances.get(asset, (0, 0))
         if not self.converting and budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
-            return 0  # nothing is owed for a settlement, and the remainder and the line could only add to these funds
+            return 0  # a shortcut: the balance alone covers the budgets, and no settlement debt is pending
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
-        """Return the exact amount that was revoked for a block, but that fills which are yet to be booked may spend.
+        """Return the exact amount that was revoked from a blocked account, but that a matcher may still spend.
 
-        The block may end before the matchers have heard of it, so these funds are not free.
+        A matcher goes on trading until the revocation reaches it, and the block may have ended by then. So these funds
+        are not free until the matcher has confirmed the revocation. The partition `except_in` is not counted.
         """
         by_partition = self.unconfirmed.get(account, {})
         return sum(int(it.amounts.get(asset, 0)) for partition, it in by_partition.items() if partition != except_in)
 
     def find_withdrawable(self, account: str, asset: str, available: int) -> int:
-        """Return the exact amount of `available` minor units that no matcher can spend. It may be negative."""
+        """Return how much of `available` minor units no matcher can spend, as an exact amount. It may be negative."""
         return self.find_unbudgeted(account, asset, available) - self.find_unconfirmed(account, asset)
 
     def find_collateral(self, contract: str, position: int) -> int:
-        """Return the minor units of cash that are locked for a position in minor units of any asset.
+        """Return the collateral for a position, in minor units of the quote asset. `position` is in minor units too.
 
-        Collateral is part of the amount held, so whatever respects a hold respects it too, and no budget contains it.
+        The result is 0 unless this is a short position in a collateralized contract. Collateral is stored as part of
+        the amount held. Like the funds of a hold, it therefore cannot be withdrawn or granted to a budget.
         """
         if position >= 0 or contract not in self.max_prices:
             return 0
@@ -262,7 +288,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return round_up(-position * int(self.max_prices[contract]), unit)
 
     def sum_collateral(self, account: str) -> dict[str, int]:
-        """Return the minor units that an account's short positions lock, by the asset in which they are locked."""
+        """Return the collateral for all of an account's short positions, in minor units by quote asset."""
         sums: dict[str, int] = {}
         if not self.max_prices:
             return sums
@@ -273,10 +299,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return sums
 
     def find_overdrafts(self, account: str, pending: Mapping[str, tuple[int, int]] | None = None) -> dict[str, int]:
-        """Return the minor units by which a checked participant is beyond its line, for each asset in which it is.
+        """Return a credit-checked participant's overdrafts: by asset, the minor units by which it is beyond its line.
 
-        `pending` has any (total, held) that replace the stored ones. A position in a settled contract counts as the
-        cash to which it is about to be converted. A short position with collateral needs no line.
+        `pending` has balances, as (total, held) by asset, to use instead of the stored ones. A position in a settled
+        contract counts as the cash to which it is about to be converted. A short position in a collateralized contract
+        is not an overdraft.
         """
         if account not in self.checked:
             return {}
@@ -297,7 +324,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return {asset: amount for asset, amount in sorted(excess.items()) if amount > 0}
 
     def _find_proceeds(self, contract: Contract, position: int) -> int:
-        """Return the exact amount by which converting a position changes the available cash, with its collateral."""
+        """Return the exact change of the available cash when a position is converted, including released collateral."""
         released = to_exact(self.find_collateral(contract.asset, position), self.assets[contract.quote])
         return position * self.find_settlement_value(contract) + released
 
@@ -319,7 +346,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if type(operation) in _MOVEMENTS and not details.effects and not details.alerts:
             self.apply_entries(transaction.id, transaction.entries)
             return
-        # A trade is frequent too, so its share of the steps before and after is written out here.
+        # Trades are frequent too. For speed, a trade's work before and after the entries is inlined here.
         if type(operation) is not TradeExecuted:
             self._apply_before_effects(transaction)
         elif self.trades_noted_since is not None:
@@ -338,7 +365,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.last_alert = transaction.id
 
     def apply_entries(self, transaction_id: int, entries: Sequence[Entry], is_trading: bool = False) -> None:
-        """Apply the next transaction, if it consists only of entries."""
+        """Apply the entries of the next transaction. For a plain transfer, this is all that there is to apply."""
         self.last_id = transaction_id
         for entry in entries:
             account = self.accounts[entry.account]
@@ -348,7 +375,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
         if self.converting and self.rules >= Rules.RELEASE_1_5:
-            # A position that has yet to be converted counts as cash, so an entry alone does not show an overdraft.
+            # Unconverted positions count as cash, so a single balance does not show whether an account is overdrawn.
+            # Check each account as a whole.
             for name in dict.fromkeys(entry.account for entry in entries):
                 self._review(name)
         elif self.checked:
@@ -359,7 +387,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     self._review_entry(entry)
 
     def _review_entry(self, entry: Entry) -> None:
-        """Review the account of an entry that may have begun or ended an overdraft."""
+        """Update `overdrawn` for an entry's account, if the entry may have begun or ended an overdraft."""
         if entry.account in self.checked and entry.asset not in self.max_prices:
             is_beyond_line = int(entry.held) - int(entry.total) > self.find_credit_line(entry.account, entry.asset)
             if is_beyond_line or entry.account in self.overdrawn:
@@ -392,16 +420,19 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 record_settlement(self.holdings, operation.asset, transaction.entries)
         if type(operation) is ParticipantSet and self.rules >= _RELEASE_1_1:
             self._set_check(operation.participant)
-        elif type(operation) is SettleContract:  # its positions may be converted only at later ticks
+        elif type(operation) is SettleContract:  # positions count as cash from now on, even before they are converted
             for account in self.checked:
                 if operation.asset in self.accounts[account].balances:
                     self._review(account)
         elif type(operation) is LimitSet and operation.name == RULES and self.rules >= Rules.RELEASE_1_5:
-            for account in self.checked:  # the earlier rules may have left an overdraft for a conversion to find
+            for account in self.checked:  # under the earlier rules, an overdraft could go unnoticed until a conversion
                 self._review(account)
 
     def _note_trade_record(self, transaction: Transaction) -> None:
-        """Count a bust or a correction, or move past a record that will never be booked, so that no read awaits it."""
+        """Update `last_trades` and `amendments` for a bust, a correction, or a record that could not be booked.
+
+        A record that could not be booked counts as done. Otherwise a member's balance query would wait for it in vain.
+        """
         source, operation = transaction.source, transaction.operation
         if self.trades_noted_since is None or not source.startswith(TRADES_PREFIX):
             return
@@ -413,14 +444,14 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         self.amendments.pop(source, None)
         if isinstance(operation, TradeNotCleared):
             self.last_trades[source] = operation.position, 0
-        else:  # it was not decoded, so only the time says which trades it can have been
+        else:  # The record was not decoded, so its trade is unknown. Only the trades after this time can be tracked.
             self.last_trades.pop(source, None)
             self.trades_noted_since = transaction.time
 
     def _note_conversion(self, contract: Contract, source: str) -> None:
         if self.rules < _RELEASE_1_1:
             return
-        if contract.has_positions:  # after a settlement or a later bust, which both come from a symbol partition
+        if contract.has_positions:  # set by a settlement or a later bust, so `source` is a trades stream
             self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
         else:
             self.converting.pop(contract.asset, None)
@@ -450,7 +481,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 self.trades_noted_since = now
 
     def _open_holdings(self) -> None:
-        """Mark the cost of every balance as unknown, in the accounts that have traded under release 1.0."""
+        """Create holdings, with unknown flows and average prices, for the accounts that traded under release 1.0."""
         for name, account in self.accounts.items():
             deposits = account.net_deposits
             traded = {asset: int(total) - int(deposits.get(asset, 0)) for asset, (total, _) in account.balances.items()}
@@ -471,7 +502,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             revoked.amounts[revocation.asset], revoked.last_id = pack_amount(amount), transaction_id
 
     def _confirm(self, account: str, source: str, recall: int) -> None:
-        """Free an account's revoked funds, if the matcher has sent a report after receiving the last revocation."""
+        """Confirm an account's revocations in one partition, which frees the revoked funds.
+
+        `recall` is the id of the recall that the matcher has answered. If that is later than the last revocation, the
+        matcher has received them all.
+        """
         by_partition, partition = self.unconfirmed.get(account, {}), source.removeprefix(TRADES_PREFIX)
         if partition in by_partition and by_partition[partition].last_id < recall:
             del by_partition[partition]
@@ -479,14 +514,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 del self.unconfirmed[account]
 
     def _limit_holds(self, now: UtcNs) -> None:
-        """Let no hold last longer than its timeout from `now`, as one would that was placed while time was ahead."""
+        """Make every hold expire at most `timeout_s` after `now`.
+
+        This matters when venue time is set back. A hold that was placed while the clock was ahead would otherwise last
+        too long.
+        """
         for name, hold in self.holds.items():
             latest = now + hold.timeout_s * SECOND_NS
             if hold.expires_at > latest:
                 self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 
     def _apply_effect(self, effect: Effect, transaction: Transaction) -> None:  # noqa: PLR0912
-        match effect:  # each case that fails takes time, so the effects of a trade are first
+        match effect:  # cases are tested in order, so the frequent effects of a trade come first
             case BudgetChanged():
                 self.budgets.setdefault(effect.account, {}).setdefault(effect.partition, {})[effect.asset] = effect
             case Remainder():

@@ -45,7 +45,7 @@ VERSION = 7
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)
 _NOT_TRADES = encode_prefix(OrderAccepted), encode_prefix(OrderCanceled), encode_prefix(OrderReplaced)
-"""The prefixes of the records that make up most of the tape."""
+"""The encoded prefixes of the most frequent tape records. The ledger does not need them, so they are not decoded."""
 _BUY = Side.BUY  # looking up an enum member is slow
 _STATE = "state"
 _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode
@@ -114,7 +114,9 @@ class ClearingPartitioner:
             schema = TradeCorrected if trade.quantity else TradeBusted
             cause, number, time = trade.trade_cause, trade.trade_number, trade.trade_time
             lots = trade.quantity or trade.old_quantity
-        elif isinstance(trade, ListingChanged):  # its `refdata` record can precede trades under the old listing
+        # Take a changed listing from the tape. In `refdata`, the change can appear before the last trades that were
+        # made under the old listing.
+        elif isinstance(trade, ListingChanged):
             return self._list(trade)
         elif isinstance(trade, BudgetReported):
             return trade.report
@@ -123,7 +125,8 @@ class ClearingPartitioner:
         else:
             return None
         instrument = self._instruments.get(trade.symbol)
-        if instrument is None:  # its listing was quarantined, and default assets could be the wrong ones
+        # The instrument's listing was quarantined, so its assets are unknown. Guessing could book the wrong ones.
+        if instrument is None:
             return TradeNotCleared(position)
         tick, price_decimals, lot, quantity_decimals = trade.units
         buyer_is_maker = trade.maker.attributes.side is _BUY

@@ -1,11 +1,14 @@
-"""A projection: records of one partition that match a filter, as a stream of their own with dense positions.
+"""A projection: copies the records of one partition that match a filter to a stream of their own.
 
-For consumers that want one instrument, one member's fills, one account or one kind of record, and would otherwise read
-everything to find them.
+It serves consumers that want one instrument, one member's fills, one account or one kind of record. They would
+otherwise have to read everything to find those.
 
-A consumer cannot tell a projection that has stopped selecting its records from a quiet market. The stream therefore
-has a notice wherever that happens: when an instrument moves to another partition, and when the filter changes. A
-filter changes only with the version, and a new version starts from a checkpoint, which has the earlier filter.
+A projection can stop receiving the records that a consumer wants: when an instrument moves to another partition, or
+when the filter is changed. To the consumer, that would look like a quiet market. The projection therefore writes a
+notice in both cases.
+
+The filter is part of the decoder's version, so a new filter means a new version. That version starts from a checkpoint,
+and detects the change by comparing its filter with the one in the snapshot.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -68,13 +71,13 @@ _STATE = "state"
 
 
 class _State(msgspec.Struct, array_like=True):
-    """A snapshot before release 1.2 has only the first field."""
+    """The state of a projection. A snapshot from before release 1.2 has only the first field."""
 
     projected: int
     """The count of matched records, which is used to compare replicas."""
     announces_moves: bool = False
     entry: ProjectionEntry | None = None
-    """The config that the stream's latest records follow."""
+    """The config under which the stream's latest records were written. If the current one differs, a notice is due."""
 
 
 class Projection:

@@ -63,7 +63,7 @@ class UserPartitioner:
         self._heartbeat_destinations: dict[Destination, None] = {}
 
     def reads(self, stream: str) -> bool:
-        """Return True for the tape, heartbeats, reference data and news. Requests are seen only in responses."""
+        """Return True for the tape, heartbeats, reference data and news."""
         return stream in _INPUT_STREAMS
 
     def apply(
@@ -163,7 +163,7 @@ class UserPartitioner:
 
 
 def split_tape_record(record: TapeRecord) -> tuple[Report, ...]:
-    """Return the reports that participants receive of a tape record."""
+    """Return the reports that participants receive for a tape record."""
     if isinstance(record, Trade):
         return split_trade(record)
     if isinstance(record, TradeAmended):

@@ -65,8 +65,7 @@ encode: Callable[[Payload | Sequence[object]], bytes] = msgspec.msgpack.Encoder(
 
 
 def encode_prefix(schema: type[Payload]) -> bytes:
-    """Return the bytes that every record of a schema begins with, so that a reader can recognize it without decoding.
-    """
+    """Return the bytes that every record of a schema begins with, so that a reader can test for it without decoding."""
     fields = len(schema.__struct_fields__)
     return encode([schema.__struct_config__.tag, *[None] * fields])[:-fields]
 

@@ -4,8 +4,7 @@ from enum import IntEnum
 
 
 class Kind(IntEnum):
-    """A record's kind, which is the first field of its payload. A clock tick has an empty payload, and counts as TICK.
-    """
+    """A record's kind, which is the first field of its payload. The empty payload of a clock tick counts as TICK."""
 
     STREAM_BOUND = 1
     STREAM_OWNED = 2

@@ -1,8 +1,10 @@
-"""Finds a trade's busts and corrections without reading the history that follows the trade.
+"""Finds a trade's busts and corrections without reading all the history after the trade.
 
-An amendment can follow its trade at any distance. But each one is caused by a command that names the trade, and
-commands are few and have streams of their own. The tape and the user streams are ordered by cause, so the position of
-a command leads to its outcome by a binary search. A command that the matcher has rejected has no such outcome.
+An amendment can come any time after its trade. But each amendment is caused by a command that names the trade, and the
+commands are few and have their own streams. So they can all be read and indexed by trade.
+
+The position of a command is the cause of the resulting amendment. The tape and the user streams are sorted by cause, so
+a binary search finds the amendment in them. It finds none if the matcher has rejected the command.
 """
 
 from bisect import insort
@@ -20,12 +22,12 @@ class AmendmentIndex:
 
     def __init__(self) -> None:
         self.commands: dict[tuple[int, int], list[int]] = {}
-        """The ascending partition positions of the commands, by the cause and the number of their trade."""
+        """By a trade's (cause, number), the partition positions of the commands that amend it, in ascending order."""
         self.end = 0
         """The partition position below which every command has been added. The index's owner advances it."""
 
     def add(self, stream: str, position: int, payload: bytes) -> None:
-        """Take any record of COMMAND_STREAMS, with its partition position."""
+        """Index a record of one of the COMMAND_STREAMS, if it amends a trade. `position` is its partition position."""
         if stream == scripts.STREAM:
             step = try_decode(scripts.decode_script_step, payload)
             command: object = step.amendment if isinstance(step, scripts.AmendFill) else None

@@ -50,7 +50,10 @@ OrderEvent = (
 _ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubclass(schema, OrderReport)) - {
     OrderCanceled
 }
-"""The order events whose drop copy does not depend on a reason."""
+"""The order events that are copied whenever their order is in scope.
+
+Cancels and rejects are not among them, because some of their reasons exclude a drop copy.
+"""
 _TAKEN_OVER = CancelReason.TAKEN_OVER
 
 
@@ -63,7 +66,10 @@ class OwnedName(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """A drop-copy scope: the union of participants, accounts and sessions (the last two paired with their owners)."""
+    """A drop-copy scope. An event is in scope if its participant, its account or its session is listed.
+
+    Each account and session is paired with the participant that owns it.
+    """
 
     participants: frozenset[str]
     accounts: frozenset[OwnedName] = frozenset()
@@ -71,7 +77,7 @@ class Scope:
 
     @classmethod
     def of(cls, record: SessionSet) -> "Scope":
-        """Return the scope of a drop-copy session. If it names nothing, that is its own participant."""
+        """Return the scope of a drop-copy session. If its settings list nothing, the scope is its own participant."""
         session = record.session
         accounts = frozenset(map(OwnedName, session.scope_accounts, record.account_owners))
         sessions = frozenset(map(OwnedName, session.scope_sessions, record.session_owners))
@@ -94,8 +100,8 @@ class Scope:
     def reporting_session(self, event: OrderEvent) -> str | None:
         """Return the session whose report of this event is copied, or None if the event is out of scope.
 
-        This is the session that entered the order or sent the rejected request. If only the requester of a cancel or
-        replace is in scope, it is the requester.
+        Normally that is the session that entered the order, or that sent the rejected request. But another session may
+        cancel or replace the order. If only that requesting session is in scope, it is returned instead.
         """
         if type(event) is Fill or type(event) is OrderAccepted:
             account = event.attributes.account
@@ -140,15 +146,17 @@ class ScopeHistory:
         return next(scope for since, scope in reversed(self._scopes) if since <= time)
 
     def has_all(self, records: Sequence[UserStreamPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
-        """Whether all these records of a participant's user stream are copied, each as its own session's report.
+        """Return whether every record of a batch from a participant's user stream gets a drop copy.
 
-        This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
+        This is a fast check for the usual case, in which the whole participant is in scope. Each copy then names the
+        record's own session. False only means that the records must be checked one by one.
         """
         scope = self.latest
         if participant not in scope.participants or not records:
             return False
         for record in records:
-            # Any record can be the oldest, because venue time can be set back. Only reports have a time.
+            # Check the time of every record, and not just the first, because venue time can be set back. Records that
+            # are not reports have no `transact_time`, and fail this check.
             if getattr(record, "transact_time", -1) < self._since:
                 return False
             if type(record) in _ALWAYS_COPIED or (type(record) is OrderCanceled and record.reason is not _TAKEN_OVER):
@@ -167,7 +175,7 @@ class ScopeHistory:
         return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
     def has_settlement(self, record: UserStreamPayload, stream: str) -> TypeGuard[ContractSettled]:
-        """Whether a record is a settlement, at a time when anything of its user stream was in scope."""
+        """Whether a record is a ContractSettled to copy: the scope at its time covered any part of the user stream."""
         return isinstance(record, ContractSettled) and self.at(record.transact_time).reads(stream)
 
     def reads(self, stream: str) -> bool:
@@ -183,9 +191,10 @@ class ScopeHistory:
         return next(since for since, scope in self._scopes if scope.reads(stream))
 
     def sent_as(self, event: OrderEvent) -> str:
-        """Return the order-entry session that was named in a drop copy already sent.
+        """Return the order-entry session that an earlier drop copy of this event named, for a resend.
 
-        A gateway sees a new scope shortly after it takes effect, and uses the old one until then.
+        That is normally decided by the scope at the event's time. But a gateway learns of a new scope with a short
+        delay, so it may have sent the copy under another scope. The other scopes are therefore tried too.
         """
         for scope in (self.at(event.transact_time), *(scope for _, scope in self._scopes)):
             if (session := scope.reporting_session(event)) is not None:

@@ -31,7 +31,7 @@ class PublishedCalendar(msgspec.Struct, frozen=True):
 
 
 def read_calendar(history: History) -> PublishedCalendar:
-    """Read the calendar of the oldest symbol partition, because one that was added later lacks the earlier changes."""
+    """Read the venue's calendar from its oldest symbol partition, because newer ones lack the earlier changes."""
     by_start: dict[UtcNs, TradingCalendar] = {}
     for partition in PartitionKind.SYMBOL.select(history.partitions):
         calendar = TradingCalendar()

@@ -1,7 +1,7 @@
-"""The trading calendar: the trading day (decision 82) and the scheduled phase that a time belongs to.
+"""The trading calendar: finds the trading day (decision 82) and the scheduled phase that a time belongs to.
 
-A day is a number of days since 1970-01-01. A trading day is named by the local date
-of its last second.
+A day is represented as the number of days since 1970-01-01. A trading day has the local date of its last second. If
+days end at 17:00, then 18:00 on Monday belongs to Tuesday's trading day.
 """
 
 from bisect import bisect_right
@@ -20,7 +20,8 @@ _FIRST_WEEKDAY = 3
 
 def to_date_number(day: int) -> int:
     """Return a day's Gregorian date as the number YYYYMMDD."""
-    # Count from 0000-03-01, so that a leap day is the last day of its year, of its four years and of its 400 years.
+    # Count from 0000-03-01. With years that start in March, a leap day is always the last day of its year, of its
+    # four-year cycle and of its 400-year cycle. Each cycle can then be split off by a division.
     centuries, quarter_days = divmod(4 * (day + 719_468) + 3, 146_097)
     years, quarter_days = divmod(quarter_days | 3, 1_461)
     month, fifth_days = divmod(quarter_days // 4 * 5 + 2, 153)
@@ -31,10 +32,10 @@ def to_date_number(day: int) -> int:
 
 
 class DayRule(NamedTuple):
-    """The trading days from one calendar record to the next.
+    """Defines the trading days from one calendar record until the next.
 
-    Days end `time_of_day` seconds after midnight in `zone`, or at midnight if it is None. `carried` is the day that was
-    in progress at the record, with its end.
+    Days end `time_of_day` seconds after midnight in `zone`, or at midnight if that is None. `carried` is the day that
+    was in progress when the record took effect, as (day, end time). That one day may end at another time.
     """
 
     time_of_day: int | None = None
@@ -47,7 +48,7 @@ class DayRule(NamedTuple):
             day, end = self.carried
             if time < end:
                 return day, end
-        day = time // DAY_NS - 1  # an offset is less than a day, so all earlier days have ended
+        day = time // DAY_NS - 1  # start a day early, because a time zone can be up to a day behind UTC
         while (end := self._find_regular_end(day)) <= time:
             day += 1
         return day, end
@@ -57,10 +58,10 @@ class DayRule(NamedTuple):
         return self.zone.to_utc(day * DAY_S + (self.time_of_day or DAY_S)) * SECOND_NS
 
     def apply(self, record: CalendarSet, now: UtcNs) -> "DayRule":
-        """Return the rule that follows a record sequenced at `now`.
+        """Return the rule that applies after a calendar record, which was sequenced at `now`.
 
-        The day in progress keeps its date, so that no date ends twice. It ends at the new time on that date or, if that
-        time has passed, at the old one.
+        The day in progress keeps its date, so that no date ends twice. It ends at the new time of day on that date. If
+        that time has already passed, it ends at the old time.
         """
         rule = DayRule(record.calendar.day_end_s, record.zone)
         if record.initial:
@@ -75,7 +76,7 @@ class TradingCalendar(msgspec.Struct):
 
     rules: list[DayRule] = msgspec.field(default_factory=lambda: [DayRule()])
     changes: list[UtcNs] = []
-    """The time from which each rule but the first applies."""
+    """The times at which the rule changes: `rules[i + 1]` applies from `changes[i]` on."""
 
     def follows(self, record: CalendarSet) -> bool:
         """Return whether the latest rule has a record's day end and time zone."""
@@ -91,7 +92,10 @@ class TradingCalendar(msgspec.Struct):
             self.changes.append(now)
 
     def set_back(self, now: UtcNs) -> None:
-        """Apply the latest rule from `now` on, to which venue time was set back. It carries no day."""
+        """Adjust the rules after venue time was set back to `now`.
+
+        The changes after `now` are dropped, and the latest rule applies from `now` on, without its `carried` day.
+        """
         rule, kept = self.rules[-1]._replace(carried=None), bisect_right(self.changes, now)
         if rule != self.rules[-1] or kept < len(self.changes):
             self.rules[kept + 1 :], self.changes[kept:] = [rule], [now]
@@ -102,11 +106,11 @@ class TradingCalendar(msgspec.Struct):
         return day
 
     def find_span(self, day: int) -> tuple[UtcNs, UtcNs]:
-        """Return the start and the end of a trading day. They are equal for a date that a change skipped."""
+        """Return the start and the end of a trading day. They are equal if a calendar change skipped that date."""
         return self._find_end(day - 1), self._find_end(day)
 
     def _find_end(self, day: int) -> UtcNs:
-        low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS  # the bounds of all offsets and day ends
+        low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS  # the day ends in this range, whatever the zone and the time
         return low + bisect_right(range(low, high), day, key=self.find_day)
 
 
@@ -119,9 +123,10 @@ class ScheduledPhase(NamedTuple):
 
 
 def find_period(schedule: Schedule, time: UtcNs) -> ScheduledPhase:
-    """Return the period that contains a time. Of several transitions at the same time, the last applies."""
+    """Return the scheduled phase that contains a time. If several transitions coincide, the last one applies."""
     today = time // SECOND_NS // DAY_S
-    # An offset is less than a day, so all transitions of the day before yesterday have passed.
+    # Start from a trading day whose transitions have all passed. A time zone is less than a day off UTC, so that is
+    # true of the day before yesterday, and of any earlier day.
     first_day = next(_find_trading_days(schedule, today - 2, -1))
     phase, start = TradingPhase.CLOSED, 0
     for day in _find_trading_days(schedule, first_day, 1):

@@ -1,4 +1,4 @@
-"""The one fold of reference data, for gateways, tools and the operator alike."""
+"""Builds the current reference data from its records. Gateways, tools and the operator service all use this code."""
 
 from collections.abc import Iterable
 
@@ -40,7 +40,7 @@ from exchange.records.trading.reference_data import (
 from exchange.records.trading.rules import RULES, Rules
 
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
-"""What applies until a calendar is set."""
+"""The calendar that applies until a CalendarSet replaces it."""
 
 SUBMITTER_ROLES = ("treasury", "administrator")
 """The roles that may move funds."""
@@ -56,25 +56,28 @@ class VenueState:
         self.instruments: dict[str, InstrumentSet] = {}
         """The listed instruments."""
         self.delisted: dict[str, InstrumentDelisted] = {}
-        """A symbol is here or in `instruments`, never in both."""
+        """The delisted instruments. A symbol is never both here and in `instruments`."""
         self.announced: dict[str, ResultAnnounced] = {}
-        """The results that have not been paid yet. One whose payment is held is a PaymentHeld."""
+        """The announced results that have not been paid yet. If a payment is held, its record is a PaymentHeld."""
         self.payment_delays: dict[str, int] = {}
-        """The delay of each contract's latest announcement, in seconds. The rules of release 1.1 record none."""
+        """By contract, the seconds from its latest announcement to the payment. Not recorded before release 1.2."""
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
-        """Every listed or delisted instrument."""
+        """The latest settings of every instrument, whether it is listed or delisted."""
         self.instrument_defaults = NO_INSTRUMENT_DEFAULTS
         self.revised: set[str] = set()
         """The symbols that were changed, delisted or moved since their first listing."""
         self.identifiers: dict[tuple[str, str], str] = {}
-        """The symbol that has each identifier, by kind and value. A delisted one keeps it until another takes it."""
+        """The symbol for each identifier, by (kind, value), such as ("isin", "GB00BH4HKS39").
+
+        A delisted instrument keeps its identifiers until another instrument takes them.
+        """
         self.participants: dict[str, ParticipantSet] = {}
         self.display_names: dict[str, str] = {}
-        """By participant, for those that have one."""
+        """The display name of each participant that has one."""
         self.naming: list[tuple[str, str]] = []
-        """A participant with its name or a display name, for each time that it has got one."""
+        """Every name that was ever given, oldest first, as (participant, name). It includes display names."""
         self.accounts: dict[str, AccountSet] = {}
         self.assets: dict[str, AssetSet] = {}
         self.sessions: dict[str, SessionSet] = {}
@@ -86,35 +89,35 @@ class VenueState:
         self.limits: dict[str, LimitSet] = {}
         self.calendar = DEFAULT_CALENDAR
         self.password_hashes: dict[str, list[str]] = {}
-        """Every hash that a CompID has had, oldest first."""
+        """By CompID, every password hash that the session has had, oldest first."""
         self.password_owners: dict[tuple[str, str], str] = {}
-        """The participant that last had each of those, by CompID and hash."""
+        """By (CompID, password hash), the participant that last had the session with that password."""
         self.last_sessions: dict[str, Session] = {}
         """The last settings of each CompID, even if the session was removed."""
         self.session_owners: dict[str, str] = {}
         """The participant that last had each CompID, even if the session was removed."""
         self.submitters: set[str] = set()
-        """Every name that a token with one of SUBMITTER_ROLES has had. The ledger keeps references under it."""
+        """The name of every token that has ever had one of SUBMITTER_ROLES. The ledger may have references under it."""
         self.unshared_submitters: set[str] = set()
-        """Those that have not always shared their references."""
+        """The `submitters` that have at some time not had `shared_references`."""
         self.token_owners: dict[str, str | None] = {}
         """The participant that last had each token name, even if it was revoked. None for an operator's token."""
         self.token_hashes: dict[str, str] = {}
-        """Every hash that a token has had, with the name of that token."""
+        """Every hash of a secret that a token has ever had, with the name of that token."""
         self.joining: JoiningOpened | None = None
         """The terms on which anyone with the code can join. None while joining is closed."""
         self.joined: set[str] = set()
         """The participants that have joined with a code."""
         self.safe_mode: SafeModeSet | None = None
-        """The record that has entered safe mode. None outside safe mode."""
+        """The record with which the venue entered safe mode, or None if it is not in safe mode."""
         self.safe_mode_end = SafeModeSet(active=False)
-        """The record that has last left it."""
+        """The record with which the venue last left safe mode."""
         for record in records:
             self.apply(record)
 
     @property
     def is_new(self) -> bool:
-        """Whether no start has published anything yet. Each first start publishes the limits."""
+        """Whether the venue has never been started. The first start always publishes the limits."""
         return not self.limits
 
     @property
@@ -236,7 +239,7 @@ class VenueState:
             self.announced[record.symbol] = record
 
     def _retire(self, symbol: str) -> None:
-        """Note that an instrument's settings no longer apply. Another one may have taken its identifiers already."""
+        """Mark an instrument as revised, and release its old identifiers unless another instrument has taken them."""
         self.revised.add(symbol)
         for identifier in self.last_settings[symbol].identifiers.items():
             if self.identifiers.get(identifier) == symbol:
@@ -244,13 +247,13 @@ class VenueState:
 
 
 class PlanBuffer:
-    """Holds the records of a plan back until it is committed."""
+    """Buffers the records of a plan until the plan is committed."""
 
     def __init__(self) -> None:
         self._uncommitted: list[RefdataRecord] = []
 
     def add(self, record: PlanRecord) -> list[RefdataRecord]:
-        """Take the next record of the plan log, and return the records that count from now on."""
+        """Take the next record of the plan log. Return the records of the plan that it commits, if any."""
         if isinstance(record, NoticesSent):
             return []
         if not isinstance(record, PlanCommitted):

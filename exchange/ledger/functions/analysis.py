@@ -1,8 +1,11 @@
 """Restricts a module to the deterministic subset of WebAssembly (decision 52).
 
-wasmtime's C API cannot disable floats, and its stack limit is in bytes, which differ between CPUs. So this module
-reads the binary (WebAssembly Core Specification, chapter 5) and accepts only the sections and instructions it lists.
-The limits decide outcomes, so a change needs a new transactor version (docs/reference/limits.md).
+wasmtime cannot enforce this subset itself. Its C API cannot disable floats. It also limits the stack in bytes, and the
+same recursion needs more bytes on one CPU than on another. So this module parses the binary (WebAssembly Core
+Specification, chapter 5), and accepts only the sections and instructions that are listed here.
+
+The limits determine which functions are accepted, so changing one needs a new transactor version
+(docs/reference/limits.md).
 """
 
 import graphlib
@@ -47,7 +50,7 @@ _IMMEDIATES = {
     **dict.fromkeys((0x20, 0x21, 0x22, 0x23, 0x3F, 0x41, 0x42, _GLOBAL_SET, _MEMORY_FILL, *_BRANCHES), 1),
     **dict.fromkeys((*_LOADS, *_STORES, _MEMORY_COPY), 2),
 }
-"""The number of integers that follow each permitted opcode, except for blocks, br_table and call."""
+"""The permitted opcodes, each with the number of integers that follow it. Blocks, br_table and call are read apart."""
 _REMEDIES = {
     0x11: "call_indirect is not allowed; call functions directly",
     0x40: "memory.grow is not allowed; declare all the memory that the function needs",
@@ -147,7 +150,8 @@ class _ModuleReader:
         self._signatures.append(self._types[self._read_integer()])
 
     def _read_table(self) -> None:
-        # Linkers emit a table with one null element even if nothing uses it. No permitted instruction can reach it.
+        # Allow a table of one element, because linkers emit one even if nothing uses it. No permitted instruction can
+        # reach it.
         self._expect(_FUNCREF, "a table of funcref")
         _check_limit("table elements", self._read_initial_size(), 1)
 
@@ -235,7 +239,7 @@ class _ModuleReader:
             self._read_integer()
 
     def _read_integer(self) -> int:
-        """Read an unsigned LEB128 integer. A signed one has the same framing."""
+        """Read an unsigned LEB128 integer. This can also skip a signed integer, whose end is marked in the same way."""
         value = shift = 0
         while (byte := self._read_byte()) & 0x80:
             value |= (byte & 0x7F) << shift

@@ -1,7 +1,7 @@
-"""The host functions that a module can import, the changes that one call collects through them, and how a call fails.
+"""The host functions that a WebAssembly module can import, and the errors with which a call can fail.
 
-Only integers cross the boundary: the host never reads or writes guest memory. The limits decide outcomes, so a change
-needs a new transactor version (docs/reference/limits.md).
+Only integers pass between the host and the module: the host never reads or writes the module's memory. The limits
+determine whether a call succeeds, so changing one needs a new transactor version (docs/reference/limits.md).
 """
 
 from collections.abc import Sequence
@@ -10,16 +10,19 @@ from typing import NamedTuple, Protocol
 FUEL = 100_000
 MAX_HOST_CALLS = 128
 MAX_WRITES = 32
-"""Keeps a trade and its fee within MAX_TRANSACTION_BYTES, even with the longest names."""
+"""The maximum number of state keys that one call may write.
+
+It keeps a trade with its fee function's writes within MAX_TRANSACTION_BYTES, even with the longest names.
+"""
 
 StateKey = tuple[str, str, str, int]
-"""Function, account, asset and key. The account or asset is empty if the value does not belong to one."""
+"""The key of a value in a function's state: (function, account, asset, key). The account and the asset may be empty."""
 
 _SIGN_BIT = 1 << 63
 _LOW_BITS = (1 << 64) - 1
 _NONE = -1
 _INSTRUMENT = "#"
-"""Distinguishes an instrument's state from that of its base asset, which often has the same name."""
+"""The prefix of a symbol in a StateKey. Without it, an instrument would clash with a base asset of the same name."""
 
 IMPORT_MODULE = "ledger"
 
@@ -29,7 +32,11 @@ class InvalidFunctionError(ValueError):
 
 
 class TrapError(Exception):
-    """A call was aborted. The message is stored in the transaction, so it never quotes wasmtime."""
+    """A call was aborted.
+
+    The message is stored in the transaction, so it must be deterministic. It therefore never includes wasmtime's own
+    text.
+    """
 
 
 class OutOfFuelError(Exception):
@@ -49,9 +56,15 @@ class LedgerReader(Protocol):
 class HostCall:
     """The environment of one call. It buffers all changes, so a failed call has nothing to undo.
 
-    `changes` holds the net amount per (account, asset) and `writes` the last value per key, both in order of first
-    use. The public methods are the imports. They take indexes into `accounts` and `assets`, and raise TrapError.
-    `symbol` is the instrument of a fee. It follows the assets, and has a name and state but no balances.
+    `changes` holds the net amount per (account, asset), and `writes` the last value per key. Both are in order of first
+    use.
+
+    The public methods are the functions that a module can import. They take indexes into `accounts` and `assets`, and
+    raise TrapError.
+
+    When the call computes a trade's fee, `symbol` is the traded instrument. The module addresses it like one more
+    asset, with the index after the last real one. It can read the instrument's name and keep state for it, but an
+    instrument has no balances.
     """
 
     __slots__ = ("_accounts", "_assets", "_function", "_ledger", "_scopes", "changes", "writes")

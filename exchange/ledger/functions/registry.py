@@ -37,7 +37,7 @@ _COMPILER_FLAGS = {
     ),
     "disabled feature": ("-mcpu=mvp, without -msimd128", "-C target-cpu=mvp, without -C target-feature"),
 }
-"""What helps with clang and with rustc, by a pattern in the error message. The first match counts."""
+"""The flags to suggest for clang and for rustc, by a pattern in the error message. The first match is used."""
 
 
 class FunctionRegistry:
@@ -106,7 +106,8 @@ def validate_function(source: bytes) -> bytes:
     except InvalidFunctionError as error:
         message = str(error)
         if error.__cause__ is not None:
-            # wasmtime's diagnostic depends on the environment, so only this copy of the message includes it.
+            # Add wasmtime's diagnostic for the function's author. It depends on the environment, so the message that
+            # the transactor stores must not include it.
             diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
             message += f": {diagnostic[:_DIAGNOSTIC_CHARACTERS]}"
         raise InvalidFunctionError(message + (_suggest_flags(str(error)) if is_binary else "")) from None

@@ -20,7 +20,10 @@ from exchange.records.ledger.operations import MAX_BINARY_BYTES
 
 _STACK_BYTES = 1024 * 1024
 _INSTANTIATION_FUEL = 1 << 32
-"""Copying data segments may use fuel. The module size bounds that work, so the call does not pay for it."""
+"""The fuel for creating an instance, which is in effect unlimited.
+
+Copying the data segments may use fuel. That is not charged to the call, because the module's size already bounds it.
+"""
 _TRAPS = {
     wasmtime.TrapCode.UNREACHABLE: "unreachable instruction",
     wasmtime.TrapCode.MEMORY_OUT_OF_BOUNDS: "memory access out of bounds",
@@ -32,8 +35,9 @@ _TRAPS = {
 class Sandbox:
     """One compiled module. Every call starts from the module's initial memory and globals, with full fuel.
 
-    The constructor raises InvalidFunctionError. A failure of the machine, such as a failed allocation, raises another
-    exception and must not become a transaction's status, because the other replica would not have it.
+    The constructor raises InvalidFunctionError for an invalid module. A failure of the machine, such as a failed
+    allocation, raises another exception. That exception must not become a transaction's status, because the other
+    replica would compute a different result.
     """
 
     def __init__(self, binary: bytes) -> None:
@@ -67,7 +71,7 @@ class Sandbox:
         raise RuntimeError(f"wasmtime reported {result.name}, which validation should have made impossible")
 
     def _instantiate(self) -> tuple[wasmtime.Store, wasmtime.Func]:
-        # A store never frees its instances, so each instance has its own.
+        # Each instance gets its own store, because a store frees its instances only when it is freed itself.
         store = wasmtime.Store(self._engine)
         store.set_fuel(_INSTANTIATION_FUEL)
         function = self._linked.instantiate(store).exports(store)[self._entry_point]
@@ -107,9 +111,9 @@ def _create_engine() -> wasmtime.Engine:
     config.wasm_multi_value = config.wasm_multi_memory = config.wasm_memory64 = config.wasm_component_model = False
     # Decoders fork to take snapshots, which is safe only without background threads.
     config.parallel_compilation = False
-    # Compilation delays the ledger, and a call spends most of its time in the host.
+    # Do not optimize: the ledger waits during compilation, and a call spends most of its time in host functions anyway.
     config.cranelift_opt_level = "none"
-    # Explicit bounds checks need no signal handlers, and no memory mapping per instance.
+    # Use explicit bounds checks. Then wasmtime needs no signal handlers, and no memory mapping per instance.
     config.signals_based_traps = config.memory_init_cow = False
     config.memory_reservation = config.memory_reservation_for_growth = config.memory_guard_size = 0
     return wasmtime.Engine(config)

@@ -27,7 +27,10 @@ _create_trap = PYFUNCTYPE(c_void_p, c_char_p, c_size_t)(("wasmtime_trap_new", _f
 
 
 class _ActiveCall:
-    """The call that the callbacks serve. It is separate from their owner to avoid a reference cycle."""
+    """The state of the call in progress, which the callbacks read.
+
+    The HostBridge owns the callbacks. If they referred to the bridge itself, that would be a reference cycle.
+    """
 
     def __init__(self) -> None:
         self.host: HostCall | None = None
@@ -36,7 +39,10 @@ class _ActiveCall:
 
 
 class HostBridge:
-    """Defines the host functions in `linker` and calls its instances. It must outlive those instances' calls."""
+    """Defines the host functions in `linker`, and calls the instances that were created from that linker.
+
+    The bridge owns the C callbacks, so it must stay alive as long as those instances can be called.
+    """
 
     def __init__(self, engine: wasmtime.Engine) -> None:
         self.linker = wasmtime.Linker(engine)
@@ -62,7 +68,7 @@ class HostBridge:
         active.host = None
         if not any((error, trap)):
             return int(_STATUS.unpack_from(values)[0])
-        # The wrapper frees the C object.
+        # Wrap the C error or trap in a Python object, which will free it.
         failure = wasmtime.WasmtimeError._from_ptr(error) if bool(error) else wasmtime.Trap._from_ptr(trap)
         if active.errors:
             raise active.errors.pop()
@@ -87,7 +93,7 @@ def _define_import(linker: wasmtime.Linker, name: str, active: _ActiveCall) -> o
             result = method(active.host, *unpack(values))
             if results:
                 values[0] = result
-        except BaseException as error:  # ctypes would discard it and let the guest continue
+        except BaseException as error:  # ctypes would swallow the exception, and the module would keep running
             active.errors.append(error)
             return int(_create_trap(b"host", 4))
         return 0

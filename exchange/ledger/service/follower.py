@@ -1,4 +1,7 @@
-"""Follows the `transactions` stream at the live edge and at the durable level, and tracks the pipeline's indexes."""
+"""Handlers for the service's two subscriptions to the `transactions` stream.
+
+The ComputeFollower receives each transaction as soon as it is sequenced, and the CommitFollower once it is durable.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -13,12 +16,15 @@ from exchange.streams.api import ReadGapError, ReadRun
 from exchange.telemetry.log import logger
 
 _ALERT_INTERVAL_NS = 60 * SECOND_NS
-"""The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""
+"""The minimum interval between two log lines for one kind of alert, in sequencing time.
+
+Without it, an overdrawn account could cause a log line for every trade.
+"""
 log = logger()
 
 
 class TransactionActivity:
-    """The transactions that one process has seen."""
+    """Counts the committed transactions that this process has seen, by status, and logs their alerts."""
 
     def __init__(self) -> None:
         self.statuses: Counter[Status] = Counter()
@@ -56,7 +62,7 @@ class ComputeFollower:
         self.index = 0
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Take the index from the sequencer. It may be lower in a new epoch."""
+        """Set the index to the stream's end. It can decrease, because a new epoch may have lost transactions."""
         self.index = ends.get(TRANSACTIONS, 0)
 
     def on_truncated(self, cut: Position) -> None:
@@ -83,14 +89,17 @@ class CommitFollower:
         self.initial_index = 0
         """The number of committed transactions when the process started. They are not reported as activity again."""
         self.required_index = 0
-        """The stream's end at the latest connect. Queries could be stale until the view reaches it."""
+        """The stream's end when the service last connected. The service is not ready until the view has reached it."""
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Note how far the view must catch up."""
         self.required_index = ends.get(TRANSACTIONS, 0)
 
     def on_truncated(self, cut: Position) -> Position:
-        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts durable records."""
+        """Fail the service, so that it restarts and restores its view.
+
+        Durable records are truncated only after a data loss that the operator has accepted.
+        """
         raise ReadGapError(f"{TRANSACTIONS}: durable records from position {cut} on were lost")
 
     def on_records(self, run: ReadRun) -> None:

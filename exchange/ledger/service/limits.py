@@ -14,7 +14,7 @@ class LedgerServiceLimits:
     ledger_in_flight_bytes: int = 8 * 1024 * 1024
     """Encoded size of those operations. At the limit, further requests wait."""
     ledger_waiting_requests: int = 64
-    """Requests of one holder that wait to submit, and those that wait to read the log. A further one is rejected."""
+    """Requests of one token holder that may wait to submit, and separately to read the log. Any more are rejected."""
     ledger_timeout_ms: int = 10_000
     """Time for a request to reach its wait level, and for a read of the log."""
     ledger_read_percent: int = 20
@@ -26,10 +26,10 @@ class LedgerApiLimits:
     """Limits on the memory and time that HTTP clients can take."""
 
     ledger_connections: int = 1_024
-    """Open connections on the TCP port, and separately on the Unix socket. One more evicts another."""
+    """Open connections on the TCP port, and separately on the Unix socket. At the limit, a new one evicts another."""
     ledger_request_bytes: int = 2 * 1024 * 1024
     """Size of a request body."""
     ledger_token_bytes: int = 16 * 1024 * 1024
-    """Size of one token's unfinished requests and responses, at which its further requests are rejected."""
+    """Total size of one token's unfinished requests and responses. At the limit, its further requests are rejected."""
     ledger_client_timeout_ms: int = 10_000
     """Time for a client to complete a TLS handshake, send its next headers, or transfer the next part of a body."""

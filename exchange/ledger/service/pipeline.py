@@ -1,8 +1,11 @@
-"""Publishes operations and matches transactions to the requests that wait for them.
+"""Publishes operations, and matches transactions to the requests that wait for them.
 
-Every record of an operations stream yields one transaction, which names the record's stream position. They may arrive
-out of order, because an operation that waits for funds is overtaken. A new epoch can change a transaction's id and
-outcome but never that position, because the publication resends what was lost (architecture, rule 4).
+Every record of an operations stream yields one transaction, which states the record's stream position. The pipeline
+matches by that position, because nothing else is reliable:
+
+- Transactions can arrive out of order, because an operation that waits for funds is overtaken by later ones.
+- A new epoch can change a transaction's id and outcome. It cannot change the stream position, because lost records are
+  published again at the same positions (architecture, rule 4).
 """
 
 import asyncio
@@ -20,7 +23,10 @@ from exchange.streams.api import Publication, ReadGapError
 
 _FIRST = attrgetter("first")
 MAX_OVERTAKEN_S = 60
-"""How long the ledger may work on while the oldest batch is overtaken and makes no progress. A recall takes seconds."""
+"""For how many seconds the oldest batch may make no progress after later operations have been committed.
+
+An operation that waits for a recall is overtaken for a few seconds. After this long, its transaction must be missing.
+"""
 
 
 class WaitLevel(StrEnum):
@@ -36,7 +42,7 @@ class WaitLevel(StrEnum):
 
 @dataclass(slots=True)
 class _Batch:
-    """The operations of one request, at stream positions `first` to `end` (exclusive). `count` includes links."""
+    """The operations of one request, at the stream positions [first, end). `count` counts each operation of a chain."""
 
     first: int
     end: int
@@ -46,27 +52,30 @@ class _Batch:
     answer: asyncio.Future[list[Transaction]]
     committed: dict[int, Transaction] = field(default_factory=dict)
     computed: dict[int, Transaction] = field(default_factory=dict)
-    """These two are by stream position."""
+    """`committed` and `computed` hold the transactions that have reached each level, by their operation's position."""
 
 
 class SubmissionPipeline:
     """Tracks batches from publication to commit.
 
-    A batch is in flight until then even if its caller has a provisional answer or has gone. Otherwise such callers
-    could build an unbounded backlog in front of the transactors.
+    A batch counts as in flight until it is committed, even if its caller already has a provisional answer or has
+    disconnected. Otherwise such callers could build up an unbounded backlog in front of the transactors.
     """
 
     def __init__(self, publication: Publication, limits: LedgerServiceLimits) -> None:
         self._publication = publication
         self._limits = limits
         self._batches: list[_Batch] = []
-        """In the order of the stream."""
+        """The batches in flight, in the order of their stream positions."""
         self._awaiting_compute: set[int] = set()
         """The first positions of the batches whose requests wait for the level `computed`."""
         self._committed_end = 0
         """One more than the highest stream position that has a committed transaction."""
         self._overtaken_seconds: set[int] = set()
-        """The seconds that have had transactions during that wait. Unlike a duration, they ignore outages."""
+        """The seconds in which the ledger has committed transactions while the oldest batch was overtaken and stuck.
+
+        Counting these instead of the elapsed time leaves out outages of the ledger.
+        """
         self._in_flight_bytes = 0
         self.in_flight = 0
 
@@ -113,11 +122,14 @@ class SubmissionPipeline:
                     _answer(batch, batch.computed)
 
     def on_truncated(self) -> None:
-        """Answer the waiting requests on commit instead, so that no answer mixes the outcomes of two epochs."""
+        """Give up on provisional answers after a new epoch: the waiting requests are answered once they are committed.
+
+        Otherwise one answer could mix outcomes from before and after the crash.
+        """
         self._awaiting_compute.clear()
 
     def on_committed(self, transactions: Sequence[Transaction]) -> None:
-        """Answer requests from durable transactions. Raises ReadGapError if an operation was left without one."""
+        """Answer requests from durable transactions. Raises ReadGapError if an operation's transaction is missing."""
         if not self._batches:
             return
         for batch, transaction in self._match(transactions):
@@ -146,7 +158,10 @@ class SubmissionPipeline:
                 batch.answer.set_exception(OutcomeUnknownError(reason))
 
     def _match(self, transactions: Iterable[Transaction]) -> Iterator[tuple[_Batch, Transaction]]:
-        """Yield the transactions of batches in flight, each with its batch. Others may be of an earlier process."""
+        """Yield (batch, transaction) for each transaction that belongs to a batch in flight.
+
+        Other transactions of this stream are skipped. An earlier process of the same name may have submitted them.
+        """
         stream, batch = self._publication.name, None
         for transaction in transactions:
             if transaction.source == stream:

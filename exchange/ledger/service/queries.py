@@ -28,17 +28,20 @@ from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, Utc
 from exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 
 _MAX_CHARGE_NS = 20_000_000
-"""The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
+"""The maximum time that one read is charged against `ledger_read_percent`.
+
+A read that takes longer has mostly waited in a queue, and has not kept the sequencer busy.
+"""
 
 ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
-"""Returns the payload at a durable position of `transactions`, and any number of those after it. Raises LogError."""
+"""Reads `transactions` from a durable position. Returns one or more consecutive payloads, or raises LogError."""
 
 PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0
 """A page of transactions ends early once its records reach PAGE_BYTES, or reading them has taken this long."""
 
 _SCANNED_KEYS = 2_000
-"""The keys that a listing examines in one turn."""
+"""The number of keys that a listing scans before it yields to the event loop."""
 
 ValueKey = tuple[str, str, int]
 """The (account, asset, key) of a value in a function's state."""
@@ -51,9 +54,9 @@ LEDGER_PAGE_SIZE = 1_000
 
 
 class PacedReader:
-    """Reads from the sequencer, whose event loop also sequences orders.
+    """Reads old transactions from the sequencer, slowly enough not to delay the orders on the sequencer's event loop.
 
-    The holders of queries take turns, one block at a time, and each read is followed by a pause in proportion to its
+    Token holders take turns, and each turn reads one block. Every read is followed by a pause in proportion to its
     duration. So an order waits for at most one read.
     """
 
@@ -92,7 +95,7 @@ class BackwardCursor:
         self.fetched_bytes = 0
 
     async def fetch(self, transaction_id: int) -> Transaction:
-        """Return a transaction in the state. Raises HistoryUnavailableError and the errors of the reader."""
+        """Return a transaction that the state has applied. Raises HistoryUnavailableError and the reader's errors."""
         position = self._state.find_position(transaction_id)
         assert position is not None
         if 0 < self._first - position < len(self._payloads):
@@ -109,7 +112,11 @@ class BackwardCursor:
         return decode_transaction(payload)
 
     async def _read_behind(self, position: int) -> None:
-        """Begin a read before `position`. Reads go forward, so a busy account would otherwise cost one per entry."""
+        """Load `position` together with the transactions just before it, which the next fetches are likely to need.
+
+        A read goes forwards, but the cursor moves backwards. If each read began at the wanted position, the history of
+        a busy account would take one read per transaction.
+        """
         await self._load(max(0, position - len(self._payloads)))
         if not self._has(position):
             await self._load(self._first + len(self._payloads))
@@ -124,7 +131,8 @@ class BackwardCursor:
 class Balance(NamedTuple):
     """A balance in minor units.
 
-    Of `total`, holds need `held`, a credit-checked member's orders `reserved`, and its short positions `collateral`.
+    Three parts of `total` are not available: `held` for holds, `reserved` for the open orders of a credit-checked
+    participant, and `collateral` for short positions.
     """
 
     total: int
@@ -152,8 +160,10 @@ class LedgerQueries:
     """Answers queries from the view's state and the log.
 
     Each query raises NotFoundError if its subject does not exist, and InvalidRequestError for a bad page argument.
-    Those that return transactions read the log, and can also raise HistoryUnavailableError and the errors of `read`.
-    A long scan of the state takes `turns` in the name of `holder`.
+    Queries that return transactions read the log. They can also raise HistoryUnavailableError and the errors of `read`.
+
+    A long scan of the state is split into slices. For each slice, the token holder `holder` waits for a turn in
+    `turns`.
     """
 
     def __init__(
@@ -181,7 +191,7 @@ class LedgerQueries:
 
     @property
     def reversed_by(self) -> Mapping[int, int]:
-        """The id of the reversal of each transaction that is among the `remembered_reversals`."""
+        """For each reversed transaction that the ledger remembers, the id of the transaction that reversed it."""
         return self._state.reversals.reversed_by
 
     @property
@@ -191,7 +201,7 @@ class LedgerQueries:
 
     @property
     def trades_noted_since(self) -> UtcNs | None:
-        """The time before which `last_trades` and `amendments` may have missed a trade, or None if they are unused."""
+        """The time since which `last_trades` and `amendments` are complete. None under the rules of release 1.0."""
         return self._state.trades_noted_since
 
     def last_trades(self) -> dict[str, tuple[int, int]]:
@@ -217,7 +227,7 @@ class LedgerQueries:
         return contract is not None and contract.settlement is not None
 
     def balances(self, account: str) -> dict[str, Balance]:
-        """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
+        """Return an account's balances, for each asset in which it has ever had an entry or has a credit line."""
         state, stored, balances = self._state, self._require_account(account), {}
         collateral = state.sum_collateral(account)
         for asset in sorted(stored.balances.keys() | state.credit_lines.get(account, {}).keys()):
@@ -321,7 +331,11 @@ class LedgerQueries:
     async def _follow(
         self, head: int, previous: Callable[[Transaction], int | None], start: int | None, limit: int
     ) -> QueryPage[Transaction, int]:
-        """Follow a list of back pointers that ends with 0. `previous` returns None for a transaction outside it."""
+        """Return a page of a linked list of transactions, newest first. The list starts at the id `head`.
+
+        `previous` returns the id of the next older transaction in the list, or 0 at its end. It returns None for a
+        transaction that is not in the list.
+        """
         self._check_limit(limit)
         if start is not None and skip_lost(self._state.lost_ids, start) > start:
             problem = f"cursor: transaction {start} was lost in a restore or an accepted loss"
@@ -348,9 +362,10 @@ class LedgerQueries:
     async def _select(
         self, keys: Collection[_Key], after: _Key | None, limit: int, is_wanted: Callable[[_Key], bool] = bool
     ) -> QueryPage[_Key, _Key]:
-        """Scan for the next keys. Listings are rare, so a sorted index would not repay its cost in every update.
+        """Return the next page of `keys` in ascending order, by scanning all of them.
 
-        The state can change between the slices of a scan, so a key that has gone since is left out.
+        A sorted index would avoid the scan, but would slow down every update, and listings are rare. The state can
+        change between the slices of a scan, so keys that were removed meanwhile are left out.
         """
         self._check_limit(limit)
         found: list[_Key] = []

@@ -45,7 +45,10 @@ from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 _SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"
 _CATCH_UP_DELAY_S = 0.001
-"""Lets the event loop send a batch first. The view then catches up while the transactors execute the batch."""
+"""The delay from publishing a batch until the view applies the transactions that it has put aside.
+
+It lets the event loop send the batch first, so that the view catches up while the transactors execute the batch.
+"""
 
 
 class Receipt(NamedTuple):
@@ -83,7 +86,7 @@ class LedgerService:
         self._subscription: Subscription | None = None
         self._admission = FairQueue()
         self._waiting: Counter[str] = Counter()
-        """The requests that wait to submit, by holder."""
+        """The number of requests that wait to submit, by token holder."""
         self._is_closing = False
         self._failures = Counter({error.code: 0 for error in (UnavailableError, OverloadedError, OutcomeUnknownError)})
 
@@ -138,7 +141,7 @@ class LedgerService:
             raise UnavailableError(f"{reason}; retry later")
 
     def open_queries(self, holder: str) -> LedgerQueries:
-        """Return the queries for one request of a holder. Raises UnavailableError unless the service is ready."""
+        """Return the queries for one request of a token holder. Raises UnavailableError unless the service is ready."""
         self.check_ready()
         read = partial(self._reader.read, holder)
         return LedgerQueries(self._view.state, read, self._reader.turns, holder)
@@ -155,7 +158,10 @@ class LedgerService:
 
     @property
     def indexes(self) -> LedgerIndexes:
-        """The pipeline's progress. The view catches up before it is read, so it lags only after a restart."""
+        """The ids of the latest computed, committed and readable transactions.
+
+        The view applies all committed transactions before it is read, so the last two differ only after a restart.
+        """
         state = self._view.state
         commit = max(state.last_id, state.find_last_id(self._committed.initial_index))
         return LedgerIndexes(max(commit, state.find_last_id(self._computed.index)), commit, state.last_id)
@@ -193,9 +199,11 @@ class LedgerService:
     ) -> Receipt:
         """Submit operations in order, and return their transactions once all have reached `wait`.
 
-        Each operation succeeds or is rejected on its own. Waits while the pipeline is full. After OutcomeUnknownError
-        or a cancellation, any part of the batch may be executed. After any other LedgerError, none of it is.
-        `authorize` is called just before the operations are published, and prevents that by raising an exception.
+        Each operation succeeds or is rejected on its own. The call waits while the pipeline is full.
+
+        After OutcomeUnknownError or a cancellation, any part of the batch may still be executed. After any other
+        LedgerError, nothing was submitted. `authorize` is called just before the operations are published, and can
+        raise an exception to stop them.
         """
         try:
             return Receipt(await self._submit(submissions, wait, holder, authorize), wait is WaitLevel.COMPUTED)
@@ -221,7 +229,10 @@ class LedgerService:
             raise OutcomeUnknownError(f"the operations were not {wait} {limit}") from None
 
     async def _admit(self, submissions: Sequence[Submission], count: int, holder: str) -> list[bytes]:
-        """Return the records once the pipeline has room. The caller must publish them before it yields."""
+        """Wait until the pipeline has room, and return the encoded submissions.
+
+        The caller must publish them before its next await, or another request could take the room.
+        """
         allowed = self._limits.ledger_batch_operations
         if not 1 <= count <= allowed:
             error = TooLargeError if submissions else InvalidRequestError
@@ -231,7 +242,7 @@ class LedgerService:
             raise UnavailableError(f"force: {Rules.RELEASE_1_1.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
-            return _encode_submissions(submissions)  # it must not wait for room behind a payout run
+            return _encode_submissions(submissions)  # a freeze is urgent, and must not wait behind a batch of payouts
         if (waiting := self._waiting[holder]) >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{waiting} requests of {holder} are waiting (ledger_waiting_requests); retry later")
         self._waiting[holder] += 1
@@ -255,7 +266,8 @@ class LedgerService:
         cursor, reversals = BackwardCursor(self._view.state, partial(self._reader.read, holder)), {}
         size, allowed = 0, self._limits.ledger_in_flight_bytes
         for original, repeats in sorted(Counter(ids).items(), reverse=True):
-            # Wait for a computed original to commit. Otherwise the reversal is rejected, and so is every retry.
+            # If the original is computed but not committed yet, wait for it. Otherwise the reversal would have no legs
+            # and be rejected, and a retry under the same reference would get the same outcome.
             while not self._is_closing and self._is_only_computed(original):
                 await self._wait_for_progress()
             exists = self._view.state.find_position(original) is not None
@@ -267,7 +279,11 @@ class LedgerService:
         return [replace_reversals(submission, reversals) for submission in submissions]
 
     def _order_freezes(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
-        """Keep a freeze behind its own request's operations on the account, such as a final payout."""
+        """Set `in_order` on each freeze that follows an operation on the same account in this request.
+
+        A freeze normally overtakes the account's waiting operations. It must not overtake those of its own request,
+        such as a final payout.
+        """
         if not any(type(each.operation) is FreezeAccount for each in submissions):
             return submissions
         state = self._view.state
@@ -294,7 +310,11 @@ class LedgerService:
 
 
 def _count_operations(submissions: Sequence[Submission]) -> int:
-    """Count each link of a chain, because the limits bound the work that trades may have to wait for."""
+    """Return the number of operations, counting each operation of a chain.
+
+    The limits on this number bound the work that trades may have to wait for, and a chain is the work of all its
+    operations.
+    """
     return sum([len(each.operation.operations) or 1 if type(each.operation) is Chain else 1 for each in submissions])
 
 
@@ -325,7 +345,10 @@ def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
 
 
 def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal]) -> Submission:
-    """Take each reversal from `reversals`. Legs from a caller are discarded, because the transactor trusts them."""
+    """Replace each reversal in a submission with its version in `reversals`, which has the legs from the log.
+
+    Any legs that the caller has supplied are discarded, because the transactor books legs without verifying them.
+    """
     match submission.operation:
         case Reversal(transaction=original):
             return replace(submission, operation=reversals[original])

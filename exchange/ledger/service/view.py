@@ -1,8 +1,9 @@
 """The state that queries read: a transactor's checkpoint plus the committed transactions after it.
 
-Applying a batch of transfers takes as long as receiving and answering it. A submitter need not wait for that, because
-its next request depends only on the assets and the rules, which a transfer does not change. The view therefore puts
-such transactions aside. It applies them before any query, or while the transactors execute the next request.
+Applying a batch of transfers to the view takes as long as receiving and answering the batch. The submitter need not
+wait for that. To accept its next request, the service needs only the assets and the rules, and a transfer changes
+neither. The view therefore puts such transactions aside. It applies them before the next query, or while the
+transactors execute the next request.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -76,14 +77,17 @@ class LedgerView:
         """Apply the transactions that were put aside."""
         for transaction in self._unapplied:
             self._state.apply(transaction)
-        self._unapplied.clear()  # not after an error, so that no query reads a state with a gap
+        # If `apply` raises, the list is not cleared. Later queries then fail too, instead of reading a state with a
+        # gap.
+        self._unapplied.clear()
 
 
 async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) -> Position:
     """Load the latest usable checkpoint of either replica, and return the position from which to subscribe.
 
-    That position is the checkpoint's input end. It misses no transaction, because each follows its input.
-    Raises ConnectionError if a sequencer is unreachable.
+    That position is the end of the checkpoint's input. Every transaction that the checkpoint lacks comes after it,
+    because a transaction follows its input record in the same partition. Raises ConnectionError if a sequencer is
+    unreachable.
     """
     _, cut = await restore_latest_parts(clients, TRANSACTOR, CLEARING, (STATE_PART,), view.restore)
     return Position(cut.end)
@@ -95,6 +99,9 @@ def clearing_end(history: History) -> End:
 
 
 def restore_stored_view(history: History, end: End) -> tuple[LedgerView, Iterator[Record]]:
-    """Return a view at the last checkpoint at or below the input `end`, and the transaction records that follow."""
+    """Return a view restored from a checkpoint, and the transaction records that follow the checkpoint.
+
+    The checkpoint is the latest one that has read no input beyond `end`.
+    """
     view, _ = restore_nearest(history, LedgerView, CLEARING, end)
     return view, history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(view.state.count))

@@ -1,8 +1,12 @@
 """Divides the funds of credit-checked participants among the symbol partitions (docs/internals/credit.md).
 
-Whatever needs funds that are not spare waits in a queue for its account and asset. For the first in the queue, the
-unused budgets of the other partitions are recalled. It is then served with all that there is. Submissions stay
-first in the queue until they have executed, so that no order takes back what was recalled for them.
+A matcher's budget request or a submission may need funds that are in the budgets of other partitions. Such a need is a
+*demand*. Demands wait in one queue for each account and asset, and are served in order:
+
+- If the spare funds do not cover the first demand, the allocator recalls the unused budgets of the other partitions.
+- When those have responded, or after a timeout, a budget request is granted what it needs, or else all that is spare.
+- A submission's demand stays first in the queue until the submission has executed. Otherwise a later budget request
+  could take the recalled funds back.
 """
 
 from collections import OrderedDict
@@ -25,14 +29,16 @@ from exchange.records.trading.rules import Rules
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
-"""How long anything waits for a recall, so that a stopped partition cannot block the funds outside its budget."""
+"""The timeout of a recall. Without it, a stopped partition would block even the funds that are not in its budget."""
 
 
 class Allocator:
-    """Serves the ledger's `demands`.
+    """Serves the ledger's `demands`. It calls back into the transactor:
 
-    `emit` applies and outputs a transaction. `on_recall` is called when a recall for submissions may be over. `resume`
-    is its counterpart under the rules of release 1.0, and takes a stream, the time, and whether the wait has timed out.
+    - `emit` applies and outputs a transaction.
+    - `on_recall` is called when a recall for waiting submissions may have ended.
+    - `resume` replaces `on_recall` under the rules of release 1.0. It takes a stream, the time, and whether the wait
+      has timed out.
     """
 
     def __init__(
@@ -47,7 +53,7 @@ class Allocator:
         self._on_recall = on_recall
         self._resume = resume
         self._due: OrderedDict[FundsKey, None] = OrderedDict()
-        """The queues that `serve` must look at. It is empty between input records."""
+        """The queues that have changed, and that `serve` must look at. Empty between input records."""
 
     def add(self, key: FundsKey, demand: Demand) -> None:
         """Queue a demand. Call `serve` afterwards."""
@@ -55,16 +61,23 @@ class Allocator:
         self._due[key] = None
 
     def earmark(self, key: FundsKey, number: int, now: UtcNs) -> None:
-        """Have funds recalled for a waiting submission, and keep them until `release`. Call `serve` afterwards."""
+        """Queue a demand for the waiting submission `number`. Call `serve` afterwards.
+
+        The funds are then recalled, and no later budget request gets them before `release` is called.
+        """
         queue = self._ledger.demands.get(key)
-        # A recall that has begun may have missed a fill or a cancel that the submitter has seen.
+        # Share the last demand only if its recall has not been sent yet. An earlier recall may miss funds that were
+        # freed since, by a fill or a cancel that the submitter already knows of.
         if queue and queue[-1].source == SUBMISSIONS and not queue[-1].recall:
             queue[-1].request = number
         else:
             self.add(key, Demand(SUBMISSIONS, now, number))
 
     def release(self, key: FundsKey, number: int) -> None:
-        """End the earmark of a submission that has executed. Call `serve` afterwards."""
+        """End the earmark of a submission that has executed. Call `serve` afterwards.
+
+        If several submissions share a demand, it is removed only with the last of them.
+        """
         queue = self._ledger.demands[key]
         index = next(index for index, demand in enumerate(queue) if demand.source == SUBMISSIONS)
         if queue[index].request == number:
@@ -76,10 +89,12 @@ class Allocator:
         return any(demand.source == SUBMISSIONS for demand in self._ledger.demands.get(key, ()))
 
     def has_recalled(self, key: FundsKey, since: UtcNs, now: UtcNs) -> bool:
-        """Return whether the recall has ended for an account's earliest waiting submission, which arrived at `since`.
+        """Return whether the recall for an account's first waiting submission has ended, or has timed out.
 
-        It does not time out while a partition works through earlier recalls, so a large batch is not rejected for its
-        length. A stopped partition delays a batch only once.
+        `since` is the time at which the submission arrived. The recall does not time out while a partition is still
+        answering earlier recalls. Otherwise the last submissions of a large batch would be rejected only because the
+        batch is long. If a partition has stopped, the whole batch waits for one timeout, and not for one per
+        submission.
         """
         queue = self._ledger.demands.get(key)
         if not queue or queue[0].source != SUBMISSIONS or not queue[0].recall:
@@ -89,7 +104,7 @@ class Allocator:
         return not awaited or (is_overdue(since, now) and not is_coming)
 
     def on_report(self, partition: str, report: BudgetReport, now: UtcNs) -> None:
-        """Take a matcher's report that has been booked. Call `serve` afterwards."""
+        """Update the demands for a matcher's report, after the report has been booked. Call `serve` afterwards."""
         demands = self._ledger.demands
         if isinstance(report, BudgetRequested):
             self.add((report.account, report.asset), Demand(partition, now, report.request, report.amount))
@@ -108,7 +123,7 @@ class Allocator:
                 self._due[key] = None
 
     def remove(self, source: str) -> None:
-        """Drop the demands of submissions. The next clock tick serves those that were behind them."""
+        """Drop all demands with this `source`. Any demands behind them are served at the next clock tick."""
         demands = self._ledger.demands
         for key in list(demands):
             demands[key] = [demand for demand in demands[key] if demand.source != source]
@@ -116,7 +131,7 @@ class Allocator:
                 del demands[key]
 
     def expire(self) -> None:
-        """Make `serve` end the waits that have lasted too long."""
+        """Make the next `serve` look at every queue, so that it finds the demands that have timed out."""
         self._due |= dict.fromkeys(self._ledger.demands)
 
     def serve(self, now: UtcNs) -> None:
@@ -152,17 +167,18 @@ class Allocator:
                 self._emit(builder, AdjustBudgets(account, asset))
 
     def _raise_demands(self, key: FundsKey, partition: str, returned: int) -> None:
-        """Add what a partition has returned to its own waiting request, which had counted on those funds.
+        """Increase a partition's waiting request by the amount that this partition has just returned in a recall.
 
-        Otherwise its grant would be too small without being short, and two partitions could recall the same funds
-        from each other until their orders time out.
+        The matcher asked only for what it lacked on top of its budget, and that budget is now smaller. Without this
+        increase, the grant would be too small, but would not be marked as short. The matcher would ask again, and two
+        partitions could recall the same funds from each other until their orders time out.
         """
         for demand in self._ledger.demands.get(key, ()):
             if demand.source == partition and demand.wanted is not None:
                 demand.amount = pack_amount(demand.wanted + returned)
 
     def _is_ready(self, key: FundsKey, demand: Demand, now: UtcNs) -> bool:
-        """Return whether the first demand of a queue can be served. Otherwise start its recall, unless it has one."""
+        """Return whether the first demand of a queue can be served now. If not, start its recall if necessary."""
         builder = TransactionBuilder(self._ledger, now)
         budget = find_budget(builder, demand.source, *key)
         if is_overdue(demand.since, now):
@@ -175,11 +191,12 @@ class Allocator:
         return not demand.awaited
 
     def _recall(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
-        """Start the recall for a demand, unless it has one."""
+        """Start the recall for a demand, unless it has been started already."""
         if demand.recall:
             return
         builder = TransactionBuilder(self._ledger, now)
-        # Even a partition without this asset is asked, because its response follows its trades and their proceeds.
+        # Ask even the partitions that have no budget in this asset. Their unbooked trades may have earned some of it,
+        # and those trades reach the ledger before the response.
         demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
         demand.recall = builder.state.last_id + 1
         builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
@@ -195,7 +212,7 @@ class Allocator:
     def _grant(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
         builder = TransactionBuilder(self._ledger, now)
         budget = find_budget(builder, demand.source, *key)
-        assert budget is not None  # closing it removes its demands
+        assert budget is not None  # closing a budget also removes its demands
         grant_budget(builder, budget, demand.request, *choose_grant(builder, budget, demand.wanted))
         self._emit(builder, AdjustBudgets(*key))
 

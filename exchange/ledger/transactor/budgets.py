@@ -1,4 +1,4 @@
-"""The ledger's own record of each credit budget (docs/internals/credit.md). The functions add to a transaction.
+"""Maintains the ledger's copy of each credit budget (docs/internals/credit.md), by adding effects to a transaction.
 
 The ledger normally lowers a budget only after the matcher has reported that it spent or returned the funds, so that no
 funds are promised twice. The exception is a revocation, when the account no longer has the funds behind the budget.
@@ -20,7 +20,7 @@ from exchange.records.trading.rules import Rules
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:
-    """Open the budget on first use. The transactor responds in a later transaction."""
+    """Record a matcher's request, and create the budget if it is new. The grant follows in a later transaction."""
     account, asset = request.account, request.asset
     builder.open_if_missing(account)
     builder.require_asset(asset)
@@ -29,7 +29,7 @@ def book_request(builder: TransactionBuilder, partition: str, request: BudgetReq
 
 
 def book_return(builder: TransactionBuilder, partition: str, report: BudgetReturned) -> None:
-    """Release what a matcher has given up, and note what its orders reserve."""
+    """Lower a budget by the amount that its matcher has returned, and record how much open orders reserve."""
     if budget := find_budget(builder, partition, report.account, report.asset):
         amount = pack_amount(int(budget.amount) - int(report.amount))
         builder.effects.append(replace(budget, amount=amount, reserved=report.reserved))
@@ -38,10 +38,10 @@ def book_return(builder: TransactionBuilder, partition: str, report: BudgetRetur
 def spend_budget(
     builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
 ) -> bool:
-    """Deduct the exact cost of a fill from the account's budget, if it has one, as the matcher has done.
+    """Deduct the exact cost of a fill from the ledger's copy of a budget. The matcher has already done so in its copy.
 
-    Return whether the budget has covered all of it. The cost is negative if a fill in a collateralized contract frees
-    cash.
+    Return whether the budget exists and covered the whole cost. The cost is negative if a fill in a collateralized
+    contract frees cash.
     """
     budget = find_budget(builder, partition, account, asset)
     if budget is None:
@@ -89,7 +89,7 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
     """Instruct a matcher to cancel the orders of a blocked account, and to reject those that wait for funds."""
     state = builder.state
     if state.rules < Rules.RELEASE_1_1:
-        return  # under these rules, the matcher cancels them when a grant says that no funds are free
+        return  # under these rules, the matcher cancels the orders when a grant says that no funds are free
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"
     elif overdrafts := state.find_overdrafts(account):
@@ -102,12 +102,13 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
 
 
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
-    """Return the exact amount to grant for a request, and whether that is less than it wants."""
+    """Return the exact amount to grant for a request, and whether the grant is short: all that the account has left."""
     spare = builder.state.find_spare(budget.account, budget.asset)
     # Other matchers may still spend funds whose revocation has not reached them. This partition's matcher cannot,
     # because it receives its revocations before this grant.
     spare -= builder.state.find_unconfirmed(budget.account, budget.asset, except_in=budget.partition)
-    # A negative budget was overspent, and the balance already shows that. So raising it to 0 takes no further funds.
+    # A negative budget was overspent, and that amount has already left the balance. So raising the budget to 0 costs no
+    # spare funds.
     most = max(0, spare) + max(0, -int(budget.amount))
     if wanted is None or wanted > most:
         return most, True

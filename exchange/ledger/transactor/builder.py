@@ -1,6 +1,7 @@
 """Builds one transaction, and enforces the rules that built-in operations, functions and trades share.
 
-The checks of an operation's fields raise RejectedError, in the order of precedence that Status documents.
+The functions at the end of the module check an operation's fields, and raise RejectedError. Callers must run the checks
+in the order of precedence that Status documents.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -38,7 +39,7 @@ class RejectedError(Exception):
         self.text = text
         self.failed_index: int | None = None
         self.lacking: tuple[str, str] | None = None
-        """The account and asset whose credit budgets may hold the missing funds."""
+        """The (account, asset) that lacks funds, if a recall of the account's credit budgets might supply them."""
 
 
 class Savepoint(NamedTuple):
@@ -52,10 +53,10 @@ START = Savepoint(0, 0)
 
 
 class TransactionBuilder:
-    """The pending entries and effects of the next transaction.
+    """The pending entries and effects of the next transaction. Amounts are in minor units.
 
-    The builder never changes the ledger. Its queries include the pending changes, and a rollback discards them.
-    `functions` and `alerts` survive a rollback, because they explain it. Amounts are in minor units.
+    The builder never changes the ledger. Its queries include the pending changes, and a rollback discards those
+    changes. `functions` and `alerts` are kept after a rollback, because they show what went wrong.
     """
 
     def __init__(self, ledger: Ledger, time: UtcNs) -> None:
@@ -69,9 +70,13 @@ class TransactionBuilder:
         self.sums: dict[str, int] = {}
         """The sum of the entries in each asset. In the end, all must be 0."""
         self.is_within_budgets = False
-        """Whether this is a trade that lowers no funds by more than their budget, and so leaves nothing to revoke."""
+        """Whether this is a trade that the budgets of both sides have covered in full.
+
+        No budget can have become uncovered then, so the transactor need not look for budgets to revoke.
+        """
         self._balances: dict[tuple[str, str], tuple[int, int]] = {}
-        # The slow checks run only after an available balance was negative, or a number did not fit in 64 bits.
+        # Whether any entry has left an available balance negative, and whether any number has exceeded 64 bits. The
+        # slow checks for shortfalls and overflows are skipped unless these flags are set.
         self._has_overdraft = self._is_wide = False
 
     @property
@@ -84,7 +89,7 @@ class TransactionBuilder:
         return account in self.state.accounts or AccountOpened(account) in self.effects
 
     def open_if_missing(self, account: str) -> None:
-        """Open an account of the market, whatever the limit on accounts."""
+        """Open an account that trading needs, unless it exists. The limit on the number of accounts does not apply."""
         if not self.has_account(account):
             self.effects.append(AccountOpened(account))
 
@@ -96,7 +101,7 @@ class TransactionBuilder:
     def require_asset(self, asset: str) -> None:
         """Raise RejectedError unless an asset is defined."""
         if asset not in self.state.assets:
-            self.scale(asset)  # this transaction may define it
+            self.scale(asset)  # raises, unless this transaction defines the asset
 
     def scale(self, asset: str) -> int:
         """Return the scale of an asset. Raises RejectedError if it is not defined."""
@@ -171,7 +176,7 @@ class TransactionBuilder:
             raise RejectedError(Status.LIMIT_EXCEEDED, f"the transaction has over {MAX_ENTRIES} entries; split it")
 
     def check_not_overdrawn(self, since: Savepoint) -> None:
-        """Raise RejectedError if an entry after a savepoint takes or holds funds of a participant beyond a line."""
+        """Raise RejectedError if an entry after a savepoint takes or holds funds of an overdrawn participant."""
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
             if account not in self.state.checked:
@@ -186,14 +191,17 @@ class TransactionBuilder:
                     raise RejectedError(Status.ACCOUNT_OVERDRAWN, text)
 
     def describe_overdrafts(self, overdrafts: Mapping[str, int]) -> tuple[str, str]:
-        """Return the amount of a result of `LedgerState.find_overdrafts`, such as `1.50 USD`, and the remedy."""
+        """Describe a result of `LedgerState.find_overdrafts`. Return the amount, such as `1.50 USD`, and the remedy."""
         (asset, amount), *others = overdrafts.items()
         more = f" and in {len(others)} more asset{'s' if len(others) > 1 else ''}" if others else ""
         remedy = "have the credit line raised" if asset in self.state.contracts else "deposit that"
         return f"{self.format_amount(amount, asset)}{more}", remedy
 
     def check_no_contract(self, since: Savepoint) -> None:
-        """Raise RejectedError if an entry after a savepoint moves a contract, whose positions must sum to zero."""
+        """Raise RejectedError if an entry after a savepoint is in a contract.
+
+        Only trades and the settlement may change positions in a contract, because the positions must sum to zero.
+        """
         for entry in self.entries[since.entries :]:
             if entry.asset in self.state.contracts:
                 raise RejectedError(
@@ -205,7 +213,11 @@ class TransactionBuilder:
         self._check_budgets(since, self.state.find_withdrawable)
 
     def _check_budgets(self, since: Savepoint, find_free: Callable[[str, str, int], int]) -> None:
-        """Raise RejectedError if the entries after a savepoint take more than `find_free` leaves of a balance."""
+        """Raise RejectedError if the entries after a savepoint take funds that are set aside, such as for a budget.
+
+        `find_free` takes an account, an asset and the available balance, and returns the exact amount that is not set
+        aside.
+        """
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
             if self.state.list_budgets(account, asset) or self.state.find_settlement_debt(account, asset):
@@ -234,7 +246,10 @@ class TransactionBuilder:
         return reject
 
     def _list_withholding(self, account: str, asset: str, shortfall: int) -> list[str]:
-        """Return the partitions that have not answered a recall, if their unreserved budgets cover a shortfall."""
+        """Return the partitions that are to blame for a shortfall, because they have not answered a recall.
+
+        The result is empty unless the unreserved parts of their budgets would together cover the shortfall.
+        """
         demands = self.ledger.demands.get((account, asset))
         if not demands or self.state.rules < Rules.RELEASE_1_5:
             return []
@@ -253,9 +268,10 @@ class TransactionBuilder:
             raise RejectedError(Status.UNBALANCED, f"the entries sum to {self.format_amount(excess, asset)}, not zero")
 
     def find_shortfalls(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
-        """Yield (account, asset, shortfall) for each available balance that is negative and lower than at a savepoint.
+        """Yield (account, asset, shortfall) for each negative available balance that has fallen since a savepoint.
 
-        An account that a trade has overdrawn can therefore still receive funds and post its holds.
+        A negative balance that has not fallen is accepted. So an account that a trade has overdrawn can still receive
+        funds and post its holds.
         """
         if not self._has_overdraft:
             return
@@ -272,7 +288,11 @@ class TransactionBuilder:
         return dict.fromkeys((each.account, each.asset) for each in self.entries[since.entries :])
 
     def find_overflows(self, since: Savepoint = START) -> Iterator[Entry]:
-        """Yield the entries after a savepoint whose amount is out of range, or that move a total further out of it."""
+        """Yield the entries after a savepoint that overflow the 128-bit range.
+
+        An entry overflows if its amount is out of range, or if it moves the total away from zero and leaves it out of
+        range.
+        """
         if not self._is_wide:
             return
         for entry in self.entries[since.entries :]:
@@ -303,7 +323,7 @@ def read_amount(stored: Amount) -> int:
 
 
 def check_not_reserved(*accounts: str) -> None:
-    """Check accounts that the submitter named. A reserved account has unlimited funds."""
+    """Check that the submitter has named no reserved account, because those have unlimited funds."""
     for account in RESERVED_ACCOUNTS:
         if account in accounts:
             remedy = "use a deposit or a withdrawal" if account == EXTERNAL else "only trades change it"
@@ -322,6 +342,6 @@ def check_movement(builder: TransactionBuilder, source: str, target: str, asset:
 
 
 def check_capacity(count: int, limit: int, key: str) -> None:
-    """Check that a table with `count` rows has room for another under the limit `key`."""
+    """Check that a table with `count` rows has room for another. `key` is the limit's name, for the error message."""
     if count >= limit:
         raise RejectedError(Status.LIMIT_EXCEEDED, f"the limit of {limit} is reached; raise limits.{key}")

@@ -1,4 +1,12 @@
-"""The deduplication window: the references and closed holds of recent operations (decision 159)."""
+"""The deduplication window: the references and closed holds of recent operations (decision 159).
+
+The ledger recognizes a retry by its reference, but cannot remember every reference for ever. The window collects the
+references of consecutive operations in *pages*, and forgets the oldest page once enough operations have followed it.
+
+A very late retry must still not be executed twice. So the window also keeps a *horizon*, a time by which every
+forgotten reference had been created and used. If an operation's reference is unknown and its `created_at` is after the
+horizon, it is certainly new. If its `created_at` is not after the horizon, it may be a retry, and is rejected.
+"""
 
 import struct
 from collections import deque
@@ -20,17 +28,27 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 PAGE_OPERATIONS = 8_192
 
 _BUSY_NS = 10 * SECOND_NS
-"""How long a page is kept beyond the window for the sake of an unfinished request."""
+"""While a request is unfinished, a page is not dropped until this long after it was closed."""
 
 _SHARDS = 64
-"""Python rebuilds a dict as keys are added and deleted. One large dict would cause pauses and memory peaks."""
+"""The number of dicts over which the keys are spread.
+
+Python rebuilds a dict from time to time as keys are added and deleted. With one large dict, that would cause long
+pauses and memory peaks.
+"""
 _OPEN_PART = "window"
 _PAGE_PART = "window/{}"
 _TIMES_PART = "window-times"
 _DIGEST_BYTES = 8
-"""Two different operations under one reference are mistaken for duplicates with a probability of 2**-64."""
+"""The length of the digest that identifies an operation.
+
+If a reference is reused for a different operation, that is mistaken for a duplicate with a probability of 2**-64.
+"""
 _FIRST_USE = struct.Struct(f"<QB{_DIGEST_BYTES}s")
-"""The value of a reference. Its `created_at` follows, if it has one."""
+"""The value that is stored for a reference: the id, status and operation digest of its first transaction.
+
+If the submission had a `created_at`, that time is appended.
+"""
 _TIME_BYTES = 8
 
 
@@ -48,15 +66,15 @@ class _Page(NamedTuple):
 
 
 class _Times(msgspec.Struct, array_like=True):
-    """What the window keeps from the rules of release 1.1 on."""
+    """The part of the window's state that was added with the rules of release 1.1."""
 
     count: int = 0
-    """The position of the window, which each executed operation advances."""
+    """The operation counter, by which the age of pages is measured. Each executed operation adds one."""
     first_count: int = 0
-    """The position at which those rules began. The older pages count as closed there."""
+    """The value of `count` when the rules of release 1.1 began. Older pages are treated as if they were closed then."""
     horizon: UtcNs | None = None
     closed_at: dict[int, UtcNs] = {}
-    """By the end of a page."""
+    """The time at which each page was closed, by the page's `end`."""
 
 
 class DeduplicationWindow:
@@ -75,11 +93,14 @@ class DeduplicationWindow:
 
     @property
     def horizon(self) -> UtcNs | None:
-        """No forgotten reference was used or created after this time. None if none has been forgotten."""
+        """The time by which every forgotten reference had been created and used. None if none has been forgotten."""
         return self._times.horizon
 
     def find_reference(self, keys: Iterable[bytes], operation: Operation) -> FirstUse | None:
-        """Return the first use of a reference, if it is remembered under one of the encoded (owner, reference)."""
+        """Return the first use of a reference, or None if it is not remembered.
+
+        Each of `keys` is an encoded (owner, reference) under which it may be stored.
+        """
         for key in keys:
             if found := self._shards[crc32(key) % _SHARDS].get(key):
                 first_id, status, digest = _FIRST_USE.unpack_from(found)
@@ -110,9 +131,10 @@ class DeduplicationWindow:
         self._open_keys.append(key)
 
     def count_operation(self, now: UtcNs, size: int, is_busy: bool) -> None:
-        """Move the window past an operation. `size` is N, and `is_busy` whether a request is unfinished.
+        """Count an executed operation, and drop the pages that are more than `size` operations old.
 
-        A batch that is longer than the window would otherwise make its own later operations too old.
+        `is_busy` is whether a request is unfinished. Recent pages are then kept. Otherwise a batch that is longer than
+        the window would move the horizon past its own `created_at`, and its later operations would be rejected.
         """
         times, pages = self._times, self._pages
         times.count += 1
@@ -125,16 +147,23 @@ class DeduplicationWindow:
             self._drop_page()
 
     def count_transactions(self, count: int, size: int) -> None:
-        """Move the window past the first `count` transactions of any kind, which is the rule of release 1.0."""
+        """Drop the pages that are more than `size` transactions old, after a total of `count` transactions.
+
+        This is the rule of release 1.0, which counts transactions of every kind, and not only executed operations.
+        """
         if self._close_page(count, size):
             while self._pages and self._pages[0].end <= count - size:
                 for key in self._pages.popleft().keys:
                     del self._shards[crc32(key) % _SHARDS][key]
 
     def leave_release_1_0(self, count: int, now: UtcNs, size: int, known_uses: Collection[int]) -> None:
-        """Count operations from now on, after `count` transactions. What is remembered stays for a whole window.
+        """Switch from counting transactions to counting operations, after `count` transactions.
 
-        Release 1.0 did not note what it forgot. `known_uses` has the ids of some first uses of references, if any.
+        Everything that is remembered now is kept for another `size` operations. Release 1.0 kept no horizon. So if it
+        may have forgotten any reference, the horizon is set to `now`.
+
+        `known_uses` has the ids of some transactions that used a new reference. It is empty only if no reference was
+        ever used.
         """
         keys = chain(*(page.keys for page in self._pages), self._open_keys)
         values = (self._shards[crc32(key) % _SHARDS][key] for key in keys)
@@ -144,16 +173,21 @@ class DeduplicationWindow:
         self._times = _Times(count, count, now if may_have_forgotten else None, closed_at)
 
     def accept_clock(self, now: UtcNs) -> None:
-        """Follow venue time if it was set back, so that new operations are not too old until it has caught up."""
+        """Lower the stored times if venue time was set back to `now`.
+
+        Otherwise the horizon could lie in the future, and new operations would be rejected as too old.
+        """
         times = self._times
         times.closed_at = {end: min(time, now) for end, time in times.closed_at.items()}
-        if times.horizon is not None:  # a retry with any later time is rejected for being in the future
+        # Lowering the horizon this far is safe: any later `created_at` is rejected for being in the future.
+        if times.horizon is not None:
             times.horizon = min(times.horizon, now + MAX_CLOCK_LEAD_S * SECOND_NS)
 
     def _close_page(self, count: int, size: int) -> bool:
         """Start a new page if the open one is full, and return whether it was."""
         length = count - self._opened_after
-        # A key outlives N by up to two pages, so a page may span only half of N.
+        # A key can be kept for up to two pages longer than `size` operations. To keep that within twice `size`, a page
+        # may span at most half of `size`.
         if length < PAGE_OPERATIONS and 2 * length < size:
             return False
         if self._open_keys:
@@ -167,7 +201,9 @@ class DeduplicationWindow:
         for key in page.keys:
             shard = self._shards[crc32(key) % _SHARDS]
             if int.from_bytes(shard[key][_FIRST_USE.size :]) > horizon:
-                self._open_keys.append(key)  # its submitter's clock was ahead, so a retry would not be too old yet
+                # Keep this reference. Its `created_at` is after the horizon, because the submitter's clock was ahead.
+                # If it were forgotten, a retry would be taken for a new operation.
+                self._open_keys.append(key)
             elif len(shard.pop(key)) >= _FIRST_USE.size:
                 times.horizon = horizon
 
@@ -205,7 +241,7 @@ class DeduplicationWindow:
 
 
 def _digest(operation: Operation) -> bytes:
-    """Return a digest of what the submitter chose, which excludes the legs of a reversal."""
+    """Return a digest of an operation as it was submitted, without the legs that the service adds to a reversal."""
     if type(operation) is Chain:
         return blake2s(b"".join(map(_digest, operation.operations))).digest()
     if type(operation) is Forced:

@@ -40,7 +40,7 @@ _BOTH_MAKERS = 2
 
 
 def register_function(builder: TransactionBuilder, operation: RegisterFunction) -> None:
-    """Add the next version of a function. The ledger takes the binary from the transaction's operation."""
+    """Add the next version of a function. The effect has only the binary's digest: the binary is in the operation."""
     name, versions = operation.name, builder.state.functions
     check_name("function", name)
     try:
@@ -57,7 +57,7 @@ def register_function(builder: TransactionBuilder, operation: RegisterFunction) 
 
 
 def remove_function(builder: TransactionBuilder, name: str) -> None:
-    """Remove a function under its next version. Its key-value state remains."""
+    """Remove a function. The removal takes the next version number, and the function's key-value state remains."""
     version, _ = _require_function(builder, name)
     builder.effects.append(FunctionChanged(name, version + 1, None))
 
@@ -87,7 +87,7 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     quantity = round_up(trade.exact_quantity, to_exact(1, builder.scale(trade.base)))
     arguments = cash, quantity, _BOTH_MAKERS if trade.is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
-    builder.is_within_budgets = False  # no budget pays for this fee
+    builder.is_within_budgets = False  # a fee function's charges are outside the budgets, so may leave them uncovered
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments, trade.symbol)
         builder.check_balanced()

@@ -40,7 +40,7 @@ _RECALLS_PART = "recalls"
 _POSITIONS_PART = "matcher-positions"
 _RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
-"""A lookup here is faster than `isinstance`, which every transfer would pay for."""
+"""The operations that book or amend a trade. Every transaction is tested, and a set is faster than `isinstance`."""
 
 
 class ExpiryQueue:
@@ -54,7 +54,8 @@ class ExpiryQueue:
         """Index a hold that was just placed."""
         if hold.expires_at:
             heappush(self._heap, (hold.expires_at, hold.name))
-            # A hold that closes early stays in the heap until its expiry time, which may be years away.
+            # A hold that closes early stays in the heap until its expiry time, which may be years away. So rebuild the
+            # heap when more than half of it is stale.
             if len(self._heap) > 2 * len(self._holds):
                 self.rebuild()
 
@@ -73,7 +74,10 @@ class ExpiryQueue:
 
 
 class BookedTrade(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """What stands of a trade. Each fee is an account, an asset and the amount added; see TradeExecuted for the rest."""
+    """The current terms of a booked trade, which a bust or a correction must reverse. See TradeExecuted for the fields.
+
+    Each of `fees` is an entry: (account, asset, amount added).
+    """
 
     base: str
     quote: str
@@ -84,7 +88,10 @@ class BookedTrade(msgspec.Struct, array_like=True, frozen=True, gc=False):
     fees: list[tuple[str, str, Amount]]
 
     def negate(self, amendment: TradeExecuted) -> TradeExecuted:
-        """Return the trade that offsets this one, between the parties of its bust or correction."""
+        """Return a trade that undoes this one: it has the same price and the negated quantity.
+
+        The other fields, such as the buyer and the seller, are taken from the bust or correction `amendment`.
+        """
         return msgspec.structs.replace(
             amendment,
             price=self.price,
@@ -101,13 +108,17 @@ _decode_state = msgspec.msgpack.Decoder(
 
 
 class BookedTrades:
-    """One window per `trades` stream, of the same size as the matcher's. Nothing is kept until a limit is set."""
+    """The recent trades that can still be busted or corrected.
+
+    There is one window for each `trades` stream, and it holds as many trades as the matcher's window. No trade is kept
+    until `set_limit` has been called.
+    """
 
     def __init__(self) -> None:
         self._limit = 0
         self._windows: dict[str, TradeWindow] = {}
         self._amended: dict[tuple[str, TradeKey], BookedTrade | None] = {}
-        """What stands after a correction, or None after a bust, by stream and trade."""
+        """The amended trades, by stream and trade. The value is the corrected terms, or None after a bust."""
 
     def set_limit(self, limit: int) -> None:
         """Set `remembered_trades`."""
@@ -116,7 +127,7 @@ class BookedTrades:
             window.set_limit(limit)
 
     def find(self, stream: str, trade: TradeExecuted) -> BookedTrade | None:
-        """Return what stands of a trade, or None if it is unknown, too old or busted."""
+        """Return the current terms of a trade, or None if it is unknown, too old or busted."""
         key = trade.cause, trade.number
         payload = self._windows[stream].find(key) if stream in self._windows else None
         if payload is None:
@@ -191,20 +202,24 @@ FundsKey = tuple[str, str]
 """An account and an asset."""
 
 SUBMISSIONS = OPERATIONS_PREFIX
-"""The source of a demand for waiting submissions. Its `request` is the number of the last of them."""
+"""The `source` of a Demand that belongs to waiting submissions.
+
+Several submissions can share one demand. Its `request` is then the number of the last of them.
+"""
 
 
 class Demand(msgspec.Struct, array_like=True, gc=False):
-    """A need for funds that may be in credit budgets.
+    """A need for funds that may first have to be recalled from credit budgets (see allocator.py).
 
-    `source` is a symbol partition or SUBMISSIONS. Under the rules of release 1.0, it may be a submission's stream.
+    `source` is the symbol partition that has requested a budget, or SUBMISSIONS. Under the rules of release 1.0, a
+    submission's demand has the name of its stream instead.
     """
 
     source: str
     since: UtcNs
     request: int = 0
     amount: Amount | None = None
-    """These two are the fields of a partition's BudgetRequested."""
+    """For a symbol partition, `request` and `amount` are those of its BudgetRequested."""
     recall: int = 0
     awaited: list[str] = []
     """The partitions that have yet to respond to the recall."""
@@ -216,16 +231,22 @@ class Demand(msgspec.Struct, array_like=True, gc=False):
 
 
 class RecallProgress(msgspec.Struct, array_like=True, gc=False):
-    """The last recall that a symbol partition was sent, and the last to which it responded. It responds in order."""
+    """The ids of the last recall that a symbol partition was sent, and of the last that it answered.
+
+    A matcher answers recalls in order, so it has answered them all if the two ids are equal.
+    """
 
     sent: int = 0
     answered: int = 0
     silent_since: UtcNs = 0
-    """The time of its last response or, if later, of the recall that ended its idle time."""
+    """Since when the ledger has been waiting for the partition's next response.
+
+    This is the time of the last response. If no recall was outstanding after that, it is the time of the next recall.
+    """
 
 
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A submission that waits under the rules of release 1.0. `recalled` has the funds for which it has waited."""
+    """A submission that waits under the rules of release 1.0. `recalled` lists the funds that were recalled for it."""
 
     stream_position: int
     time: UtcNs
@@ -248,10 +269,10 @@ class Ledger:
         self.expiries = ExpiryQueue(self.state.holds)
         self.demands: dict[FundsKey, list[Demand]] = {}
         self.queued: dict[str, deque[QueuedSubmission]] = {}
-        """Under the rules of release 1.0: by stream, a submission that waits for a recall and those after it."""
+        """The waiting submissions under the rules of release 1.0, by stream. The first waits for a recall."""
         self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
-        """By symbol partition."""
+        """How far each symbol partition has come in answering recalls."""
         self.matcher_positions = MatcherPositions()
 
     def set_limit(self, name: str, value: int) -> None:

@@ -1,9 +1,11 @@
-"""The ledger's account of the positions that each matcher knows (docs/internals/credit.md).
+"""Tracks the position that each matcher assumes for an account in a contract (docs/internals/credit.md).
 
-A fill in a collateralized contract changes a budget by an amount that depends on the position. The ledger must use the
-same position as the matcher, or their two accounts of the budget would drift apart. Its own balance will not do around
-a move: the trades of two partitions can then arrive in either order, and a bust in the old partition reaches the new
-matcher later than the ledger.
+In a collateralized contract, the amount that a fill takes from a budget depends on the account's position. The ledger
+must use the same position as the matcher, or their two copies of the budget would drift apart.
+
+The account's balance in the ledger is usually that position, but not when the contract moves to another partition. The
+trades of the old and the new partition can then reach the ledger in either order. And a bust in the old partition
+reaches the ledger before it reaches the new matcher.
 """
 
 import msgspec
@@ -20,14 +22,14 @@ class MatcherPositions(msgspec.Struct, array_like=True):
     """The positions in collateralized contracts, as each matcher knows them."""
 
     minor_units: dict[str, dict[tuple[str, str], Amount]] = {}
-    """By contract, and then by partition and account."""
+    """The positions in minor units, by contract and then by (partition, account)."""
 
     def find(self, partition: str, account: str, contract: str) -> int:
         """Return a position in minor units."""
         return int(self.minor_units.get(contract, {}).get((partition, account), 0))
 
     def apply(self, state: LedgerState, transaction: Transaction) -> None:
-        """Follow a transaction that `state` has applied."""
+        """Update the positions for a transaction. `state` must have applied the transaction already."""
         record, partition = transaction.operation, transaction.source.removeprefix(TRADES_PREFIX)
         if isinstance(record, TradeExecuted):
             for entry in transaction.entries:

@@ -84,7 +84,7 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
         builder.check(since)
         if builder.state.checked:
             builder.check_not_overdrawn(since)
-        if builder.state.unconfirmed:  # last, so that a blocked account is told that it is blocked
+        if builder.state.unconfirmed:  # checked last, so that a blocked account gets the more helpful reject above
             builder.check_confirmed(since)
 
 
@@ -102,7 +102,10 @@ def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -
 
 
 def _check_is_deposit(reversal: Reversal) -> None:
-    """Check that a transaction only brought funds in. A chain may have passed them on, for example as a fee."""
+    """Check that the transaction to reverse is a deposit: `@external` is the only account with a net debit.
+
+    This also accepts a chain that deposits funds and then passes some of them on, for example as a fee.
+    """
     changes = Counter[tuple[str, str]]()
     for leg in reversal.legs:
         changes[leg.account, leg.asset] += int(leg.amount)
@@ -154,7 +157,7 @@ def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
         _define_contract(builder, record.instrument)
     elif record.name in _LIMIT_NAMES:
         builder.ledger.set_limit(record.name, record.value)
-    elif record.name != RULES:  # LedgerState applies that one
+    elif record.name != RULES:  # LedgerState.apply handles a change of the rules
         raise RejectedError(Status.INVALID_NAME, f"{record.name!a:.128} is not a limit of the ledger")
 
 
@@ -226,9 +229,10 @@ def _set_frozen(builder: TransactionBuilder, account: str, frozen: bool) -> None
 
 
 def _check_frozen_entries(builder: TransactionBuilder, since: Savepoint) -> None:
-    """Check that an operation moves no funds of a frozen account, unless they only arrive from outside.
+    """Check that an operation moves no funds of a frozen account. A deposit is allowed.
 
-    Those are at the bank already, so a reject would refuse nothing. It would only leave them unbooked.
+    The money of a deposit has already arrived at the bank. Rejecting the deposit would not send it back, but only leave
+    it unbooked.
     """
     moved = [entry for entry in builder.entries[since.entries :] if entry.amount]
     only_arrive = all(entry.account == EXTERNAL for entry in moved if int(entry.amount) < 0)
@@ -342,5 +346,5 @@ def _find_hold(builder: TransactionBuilder, name: str) -> Hold | Status:
     hold = builder.state.holds.get(name)
     if hold is None:
         return builder.ledger.window.find_closed_hold(name) or Status.UNKNOWN_HOLD
-    # The deadline is exact, although the funds are released only by a later clock tick.
+    # A hold counts as expired from its exact expiry time, although only a later clock tick releases its funds.
     return Status.HOLD_EXPIRED if 0 < hold.expires_at <= builder.time else hold

@@ -1,6 +1,7 @@
-"""Builds the most frequent transactions without a TransactionBuilder, which takes several times as long.
+"""The fast path for the most frequent transactions. It avoids the TransactionBuilder, which is several times slower.
 
-Each result must equal that of the builder, which decides all other cases, including every reject.
+A transaction is *plain* if it needs none of the builder's special cases. For any other transaction, including every
+reject, these functions return nothing, and the transactor uses the builder. Both paths must give the same result.
 """
 
 from exchange.ledger.state import LedgerState
@@ -14,7 +15,10 @@ from exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Ent
 
 
 def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entry, ...]:
-    """Return the entries of a valid, funded transfer, deposit or withdrawal within 64 bits, or else none."""
+    """Return the entries of a transfer, deposit or withdrawal, or () if it is not plain.
+
+    A plain one is valid and has sufficient funds, and all its numbers fit in 64 bits.
+    """
     if type(operation) is Transfer:
         if operation.source not in RESERVED_ACCOUNTS and operation.target not in RESERVED_ACCOUNTS:
             return _move(state, operation.source, operation.target, operation.asset, operation.amount)
@@ -26,7 +30,7 @@ def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entr
 
 
 def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amount) -> tuple[Entry, ...]:
-    """Return the debit and the credit, or none if the builder must decide. Only EXTERNAL may become negative."""
+    """Return the debit and the credit, or () if the builder must decide. Only EXTERNAL may become negative."""
     try:
         payer, payee = state.accounts[source], state.accounts[target]
         source_total, source_held = payer.balances[asset]
@@ -53,9 +57,10 @@ def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amou
 
 
 def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[Entry, ...], Details] | None:
-    """Return the entries and alerts of a trade without fees, or None unless it is plain.
+    """Return the entries and details of a trade, or None if it is not plain.
 
-    A plain trade exchanges whole minor units between existing 64-bit balances that have no credit and no remainder.
+    A plain trade has no fees, and exchanges whole minor units between existing balances that fit in 64 bits. Neither
+    account has a budget, a credit line or a rounding remainder.
     """
     base, quote, price, lots = trade.base, trade.quote, trade.price, trade.quantity
     if type(price) is not int or type(lots) is not int or base == quote or trade.buyer_fee or trade.seller_fee:
@@ -84,7 +89,7 @@ def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[E
 def _exchange_asset(
     state: LedgerState, trade: TradeExecuted, asset: str, to_buyer: int, decimals: int
 ) -> tuple[Entry, ...]:
-    """Return the buyer's and the seller's entry for `to_buyer / 10**decimals`, or none if they are not plain."""
+    """Return the two entries that move `to_buyer / 10**decimals` from seller to buyer, or () if they are not plain."""
     try:
         buyer, seller = state.accounts[trade.buyer], state.accounts[trade.seller]
         buyer_total, buyer_held = buyer.balances[asset]

@@ -1,7 +1,10 @@
 """Decides when each submission executes (docs/internals/credit.md).
 
-A submission executes at once, unless it needs funds that are in credit budgets or depends on one that waits. The funds
-of a waiting submission are recalled when it arrives, so that all the recalls of a payout run proceed together.
+A submission normally executes at once. It waits in two cases: if it needs funds that must be recalled from credit
+budgets, or if it depends on an earlier submission that is waiting.
+
+The recall for a submission starts as soon as the submission arrives, even if it must first wait for another. In a batch
+of payouts, all the recalls therefore run concurrently.
 """
 
 from collections.abc import Callable
@@ -19,9 +22,9 @@ MayWait = Callable[[FundsKey], bool]
 """Returns whether a submission that lacks the given funds may wait for their recall."""
 
 Execute = Callable[[str, int, UtcNs, bytes, MayWait], FundsKey | None]
-"""Takes a submission's stream, its stream position, the time and its payload.
+"""Tries to execute a submission, given its stream, its stream position, the time, its payload and a MayWait.
 
-It outputs the transaction or, without any effect, returns the funds that must be recalled first.
+It outputs the transaction and returns None. If funds must be recalled first, it changes nothing and returns their key.
 """
 
 
@@ -36,7 +39,8 @@ class Scheduler:
     def submit(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         """Execute a submission, or make it wait."""
         wait_list = self._ledger.wait_list
-        if wait_list.submissions:  # so that the wait list stays bounded even without clock ticks
+        # Retry the oldest submission, which may have timed out. This bounds the wait list even without clock ticks.
+        if wait_list.submissions:
             self._attempt(next(iter(wait_list.submissions)), now)
             self._allocator.serve(now)
         submission = try_decode(decode_submission, payload) if wait_list.submissions else None
@@ -59,13 +63,13 @@ class Scheduler:
         self._allocator.serve(now)
 
     def on_recall(self, key: FundsKey, now: UtcNs) -> None:
-        """Execute what has waited for a recall, if that has ended."""
+        """Execute the account's first waiting submission, if it waits for these funds and their recall has ended."""
         first = self._ledger.wait_list.find_first((ACCOUNT, key[0]))
         if first is not None and first.lacking == key:
             self._attempt(first.number, now)
 
     def take_all(self) -> list[WaitingSubmission]:
-        """Remove and return the waiting submissions. The next clock tick serves the demands behind theirs."""
+        """Remove and return the waiting submissions, and drop their demands."""
         taken = list(self._ledger.wait_list.submissions.values())
         for waiting in taken:
             self._ledger.wait_list.remove(waiting)
@@ -73,7 +77,7 @@ class Scheduler:
         return taken
 
     def _attempt(self, number: int, now: UtcNs) -> None:
-        """Execute a submission without predecessors if it can be, and then those that waited for it, in order."""
+        """Try to execute a submission that has no predecessors, and then, in order, those that it has unblocked."""
         wait_list, ready = self._ledger.wait_list, [number]
         while ready:
             waiting = wait_list.submissions[heappop(ready)]
@@ -90,7 +94,8 @@ class Scheduler:
         if waiting.lacking is not None and may_wait(waiting.lacking):
             return False
         waiting.lacking = key = self._execute(waiting.stream, waiting.stream_position, now, waiting.payload, may_wait)
-        if key is not None and not self._allocator.is_earmarked(key):  # the funds were still spare when it arrived
+        # These funds were spare when the submission arrived, so they have not been recalled yet.
+        if key is not None and not self._allocator.is_earmarked(key):
             waiting.recalls.append(key)
             self._allocator.earmark(key, waiting.number, now)
         return key is None
@@ -111,18 +116,21 @@ class Scheduler:
         return placed if hold is None else [hold.source, hold.target, *placed]
 
     def _may_lack(self, key: FundsKey, amount: int) -> bool:
-        """Return whether a submission that is about to wait may need a recall to take an amount in its turn."""
+        """Return whether a submission that is about to wait may lack `amount` by the time that it executes."""
         state, (account, asset) = self._ledger.state, key
         if account not in state.budgets or asset not in state.assets:
             return False
         if self._ledger.wait_list.find_first((ACCOUNT, account)):
-            return True  # the earlier ones may take what is spare
+            return True  # the account's earlier submissions may use up the spare funds
         total, held = state.accounts[account].balances.get(asset, (0, 0))
         return state.find_withdrawable(account, asset, int(total) - int(held) - amount) < 0
 
 
 def _find_overtaken(submission: Submission) -> Subject | None:
-    """Return the account of a freeze, which must stop the funds that have yet to leave it."""
+    """Return the subject on which a submission goes ahead of the waiting ones, or None.
+
+    Only a freeze does so, on its account. It must stop the payments that are still waiting to leave that account.
+    """
     if isinstance(submission.operation, FreezeAccount) and not read_options(submission).in_order:
         return ACCOUNT, submission.operation.account
     return None

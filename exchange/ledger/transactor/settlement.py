@@ -1,6 +1,8 @@
 """Converts the positions in a settled contract to cash (docs/venue/settlement.md).
 
-A converted position is 0, so the balances themselves show what remains to be done, also after a crash or a later bust.
+A large contract is converted in several steps. No progress needs to be stored between them: a converted position is 0,
+so any position that is not 0 has yet to be converted. That also holds after a crash, or after a bust that reopens a
+position.
 """
 
 from itertools import islice
@@ -19,7 +21,10 @@ from exchange.records.trading.credit import PositionConverted
 POSITIONS_PER_TRANSACTION = 64
 
 TRANSACTIONS_PER_STEP = 32
-"""The most transactions for one input record. The rest follow at the next clock ticks, so that trades need not wait."""
+"""The maximum number of conversion transactions per input record.
+
+The remaining positions are converted at the next clock ticks, so that a large settlement does not hold up trades.
+"""
 
 
 def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:

@@ -1,4 +1,7 @@
-"""The rule of release 1.0 for waiting submissions, which older logs need: a whole stream waits for each recall."""
+"""How submissions wait for a recall under the rules of release 1.0. It is needed to replay older logs.
+
+While one submission waits, all later submissions of the same stream wait too. Later rules use scheduler.py instead.
+"""
 
 from collections import deque
 from functools import partial
@@ -9,7 +12,7 @@ from exchange.ledger.transactor.scheduler import Execute
 from exchange.runtime.times import UtcNs
 
 MAX_RECALLS = 3
-"""How often the same funds are recalled for one submission."""
+"""The maximum number of recalls of the same funds for one submission."""
 
 
 class StreamQueues:
@@ -21,11 +24,11 @@ class StreamQueues:
         self._execute = execute
 
     def submit(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
-        """Execute a submission, or queue it if it or an earlier one of its stream waits for a recall of budgets."""
+        """Execute a submission. Queue it instead if it needs a recall, or if an earlier one of its stream is queued."""
         queued = self._ledger.queued
         if stream in queued:
             queued[stream].append(QueuedSubmission(stream_position, now, payload))
-            self._allocator.expire()  # so that the queue stays bounded even without clock ticks
+            self._allocator.expire()  # check for timeouts, so that the queue stays bounded even without clock ticks
             self._allocator.serve(now)
         elif lacking := self._execute(stream, stream_position, now, payload, lambda key: True):
             queued[stream] = deque([QueuedSubmission(stream_position, now, payload, [lacking])])
@@ -35,7 +38,8 @@ class StreamQueues:
     def resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
         """Execute the queued submissions of a stream, until one needs another recall.
 
-        While recalls succeed, each has its full time. After a timeout, the time in the queue counts too.
+        If the last recall succeeded, the next one gets the full timeout. If it timed out, the next timeout runs from
+        the submission's arrival, so that the queue does not wait again for each submission.
         """
         queue = self._ledger.queued[stream]
         while queue:
@@ -60,6 +64,10 @@ class StreamQueues:
 
 
 def _may_recall(submission: QueuedSubmission, is_late: bool, key: FundsKey) -> bool:
-    """While a chain waits for one account's funds, an order can take back another's, so those get a further recall."""
+    """Return whether a submission may wait for a recall of the funds `key`.
+
+    The same funds are not recalled twice in a row, but may be recalled again later. A chain can need that: while it
+    waits for a second account's funds, an order can take the first account's funds back.
+    """
     recalled = submission.recalled
     return not is_late and recalled[-1:] != [key] and recalled.count(key) != MAX_RECALLS

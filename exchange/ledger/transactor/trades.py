@@ -1,7 +1,10 @@
-"""Books the records of the clearing partitioners. A trade has already happened, so it raises alerts, never a reject.
+"""Books the records of the clearing partitioners.
 
-The exact amounts of a trade are converted to minor units, and the rest is carried forward (decision 97). A balance is
-therefore always the exact one, rounded down. For example, in cents:
+A trade has already happened, so the ledger never rejects it. If it causes a problem, the ledger raises an alert.
+
+A trade can be worth a fraction of a minor unit. The ledger books whole minor units, and carries the remainder forward
+to the account's next trade (decision 97). A booked balance is therefore always the exact balance, rounded down. For
+example, in cents:
 
     Trade           Entry   Remainder
     buy for 0.4        -1         0.6
@@ -56,7 +59,7 @@ def book_market_record(builder: TransactionBuilder, partition: str, record: Mark
         case BudgetReturned():
             book_return(builder, partition, record)
         case BudgetsClosed() | PositionReported():
-            pass  # the Ledger applies it
+            pass  # Ledger.apply updates the state from the operation itself
         case _:
             assert_never(record)
 
@@ -80,14 +83,18 @@ def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecute
 
 
 def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted | TradeCorrected) -> None:
-    """Reverse what stands of a trade, and book a correction. The matcher spends no budget, so none changes."""
+    """Reverse a trade's current terms and fees. For a correction, also book the new terms.
+
+    The budgets are not charged, because the matcher does not charge its copies for an amendment either.
+    """
     booked = builder.ledger.trades.find(trades_stream(partition), trade)
     if booked is None:
         trade_id = format_trade_id(partition, trade.cause, trade.number)
         text = f"{trade_id} cannot be amended, because its entries are unknown; settle it with transfers"
         raise RejectedError(Status.UNKNOWN_TRANSACTION, text)
     trade = replace(trade, base=booked.base, quote=booked.quote)  # the instrument may have other assets by now
-    # The exact terms are reversed, not the entries: an entry can include the remainders of trades that stand.
+    # Reverse the trade's exact amounts, and not its entries. An entry is rounded, and can include the remainders of
+    # other trades.
     offset = booked.negate(trade)
     _exchange_assets(builder, offset, offset.exact_quantity, offset.exact_cash)
     if isinstance(trade, TradeCorrected):
@@ -104,14 +111,17 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
 def _settle(builder: TransactionBuilder, record: SettleContract) -> None:
     contract = builder.state.contracts.get(record.asset)
     if contract is not None and contract.settlement == record:
-        return  # the operator has repeated it
+        return  # the operator has published the same settlement again
     if contract is None or contract.settlement is not None:
         raise RejectedError(Status.UNKNOWN_ASSET, f"{record.asset!a} is not a contract that has yet to be settled")
     builder.effects.append(replace(contract, settlement=record, has_positions=True))
 
 
 def _note_late_positions(builder: TransactionBuilder, trade: TradeExecuted) -> None:
-    """Have the positions that a bust leaves in a settled contract converted too, at the settlement price."""
+    """If the trade's contract is already settled, mark it as having positions to convert again.
+
+    A bust after the settlement reopens positions. They are converted at the same settlement price.
+    """
     contract = builder.state.contracts.get(trade.base)
     if contract is not None and contract.settlement is not None:
         builder.effects.append(replace(contract, has_positions=True))
@@ -130,17 +140,18 @@ def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, quantity
 
 
 def _find_lock(state: LedgerState, entry: Entry) -> int:
-    """Return what an entry in a contract adds to its account's collateral, in minor units of the cash."""
+    """Return the change of an account's collateral due to an entry in a contract, in minor units of the quote asset."""
     position = int(entry.total)
     earlier = position - int(entry.amount)
     return state.find_collateral(entry.asset, position) - state.find_collateral(entry.asset, earlier)
 
 
 def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted, quantity: int, cash: int) -> bool:
-    """Deduct what each side delivers from its budget. Return whether no spare funds of either side can have fallen.
+    """Deduct what each side delivers from its budget. Return True if neither side's spare funds can have fallen.
 
-    Spare funds are the balance minus the budgets. They stay the same if a budget covers a debit, and a credit raises
-    them. The seller's fee is in no budget, so the proceeds must cover it.
+    Spare funds are the balance minus the budgets. A debit that a budget covers lowers both by the same amount, and so
+    leaves the spare funds unchanged. Whatever a side receives only raises them. The seller's fee is not taken from a
+    budget, so the seller's proceeds must cover it.
     """
     is_buyer_covered = is_seller_covered = True
     if trade.buyer in builder.state.budgets:
@@ -157,7 +168,11 @@ def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExec
 def _spend_cash_budgets(
     builder: TransactionBuilder, partition: str, trade: TradeExecuted, quantity: int, cash: int
 ) -> None:
-    """Make both budgets follow the cash outside the collateral, in a trade of a collateralized contract."""
+    """Charge both sides' cash budgets for a trade in a collateralized contract.
+
+    Each budget falls by the cash that its account pays, plus the collateral that it must add. Cash that the account
+    receives, and collateral that is released, raise the budget.
+    """
     buyer_fee = _find_fee_cost(trade.buyer_fee, trade.fee_decimals)
     seller_fee = _find_fee_cost(trade.seller_fee, trade.fee_decimals)
     if trade.buyer == trade.seller:
@@ -176,13 +191,13 @@ def _spend_cash_budgets(
 
 
 def _find_fee_cost(fee: Amount, decimals: int) -> int:
-    """Return the exact amount that a rate fee takes from a budget. A rebate adds nothing to it."""
+    """Return the exact amount that a maker or taker fee takes from a budget. A rebate does not raise the budget."""
     amount = int(fee)
     return amount * EXACT_UNITS[decimals] if amount > 0 else 0
 
 
 def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
-    """Book the rate fees that the members' reports state, and then run the fee function."""
+    """Book the maker and taker fees that the matcher has reported to the members, and then run the fee function."""
     scale = builder.scale(trade.quote)
     for account, fee in ((trade.buyer, int(trade.buyer_fee)), (trade.seller, int(trade.seller_fee))):
         amount = fee if trade.fee_decimals == scale else _rescale_fee(fee, trade.fee_decimals, scale)
@@ -193,13 +208,13 @@ def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
 
 
 def _rescale_fee(fee: int, decimals: int, scale: int) -> int:
-    """Convert a fee to minor units, rounding towards zero. The matcher has done so, unless it lacked the scale."""
+    """Convert a fee to minor units, rounding towards zero. This is needed only if the matcher used another scale."""
     amount: int = abs(fee) * 10**scale // 10**decimals
     return amount if fee > 0 else -amount
 
 
 def add_rounding_entries(builder: TransactionBuilder) -> None:
-    """Balance the entries so far with those of `@rounding`."""
+    """Add entries of `@rounding`, so that the entries so far sum to zero in every asset."""
     for asset, excess in builder.sums.items():
         if excess:
             builder.add_entry(ROUNDING, asset, -excess)
@@ -223,7 +238,11 @@ def add_balance_alerts(builder: TransactionBuilder) -> None:
 
 
 def _is_covered_after_conversion(builder: TransactionBuilder, account: str, asset: str) -> bool:
-    """Return whether a bust in a settled contract takes a balance beyond its line only until collateral is released."""
+    """Return whether an overdraft is only temporary, and so needs no alert.
+
+    A bust in a settled contract can reopen a short position, which locks collateral again. The balance may then be
+    beyond its line until the position is converted, which releases the collateral.
+    """
     state, contract = builder.state, builder.entries[0].asset
     if contract not in state.max_prices or state.contracts[contract].settlement is None or account not in state.checked:
         return False
@@ -231,7 +250,7 @@ def _is_covered_after_conversion(builder: TransactionBuilder, account: str, asse
 
 
 def report_overdraft(account: str, asset: str, available: int, scale: int, line: int = 0) -> Alert:
-    """Return the alert for an available balance that is below minus its credit `line`. Both are in minor units."""
+    """Return the alert for an available balance that is beyond its credit `line`. Both are in minor units."""
     text = f"the available balance is {decimal_text(available, scale).decode()} {asset}"
     if line:
         text += f", and the credit line is {decimal_text(line, scale).decode()}"
@@ -245,9 +264,13 @@ def _define_missing_assets(builder: TransactionBuilder, record: InstrumentListed
 
 
 def add_exact_entry(builder: TransactionBuilder, account: str, asset: str, exact: int, held_change: int = 0) -> None:
-    """Add an entry for a signed exact amount and the account's remainder, rounded down."""
+    """Add an entry for a signed exact amount.
+
+    The amount is added to the account's remainder, and the sum is rounded down to minor units. What is left over
+    becomes the new remainder.
+    """
     remainder = builder.state.remainders.get((account, asset), 0)
-    for effect in builder.effects:  # an earlier entry of this transaction may have changed it
+    for effect in builder.effects:  # an earlier entry of this transaction may have changed the remainder
         if type(effect) is Remainder and effect.account == account and effect.asset == asset:
             remainder = effect.amount
     old = int(remainder)

@@ -97,7 +97,7 @@ class Transactor:
         self._stream_queues = StreamQueues(self.ledger, self._allocator, self._execute)
         self._outputs: list[tuple[Destination, bytes]] = []
         self._position = 0
-        """The output and the partition position of the current input record."""
+        """The partition position of the input record that is being processed. `_outputs` collects its transactions."""
 
     def reads(self, stream: str) -> bool:
         """Return whether a stream holds operations, trades, reference data, losses or time."""
@@ -112,7 +112,11 @@ class Transactor:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Execute a record and return its transaction, followed by those that it allows or makes necessary."""
+        """Execute a record, and return the transactions that result.
+
+        Besides the record's own transaction, these may be budget adjustments, conversions of positions, and submissions
+        that have been waiting.
+        """
         self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
             scheduler = self._scheduler if self.ledger.state.rules >= _RELEASE_1_1 else self._stream_queues
@@ -134,10 +138,13 @@ class Transactor:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Reject a record without executing it. The holds that a skipped tick would expire are left to the next one.
+        """Reject a record without executing it.
 
-        Like any reject, this uses a transaction id and the reference, so a retry cannot crash the transactor again.
-        The waiting submissions are rejected too. The record may only have resumed one of them, which then crashed.
+        Like any reject, this takes a transaction id and uses up the reference, so a retry cannot crash the transactor
+        again. A quarantined clock tick is just skipped, and the next tick expires its holds.
+
+        All waiting submissions are rejected too. One of them may be the real cause of the crash, if the quarantined
+        record only ended its wait.
         """
         self._outputs, self._position = [], position
         for source, queued in self._stream_queues.take_all():
@@ -176,7 +183,7 @@ class Transactor:
         may_wait: MayWait,
         is_quarantined: bool = False,
     ) -> FundsKey | None:
-        """Output a submission's transaction or, without any effect, return the funds that must be recalled first."""
+        """Execute a submission and output its transaction. See `Execute` for the result if it must wait for funds."""
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
             self._reject_unread(stream, stream_position, now, _MALFORMED)
@@ -237,7 +244,7 @@ class Transactor:
         return None
 
     def _skip(self, stream: str, stream_position: int, now: UtcNs, submission: Submission, outcome: _Outcome) -> None:
-        """Output the transaction of a submission that is not executed, and so does not use its reference."""
+        """Output the transaction of a submission that is not executed, such as a duplicate. No reference is stored."""
         status, details = outcome
         details = replace(details, memo=submission.memo, shared=read_options(submission).shared)
         transaction = Transaction(
@@ -279,7 +286,8 @@ class Transactor:
             return
         if (
             type(record) is TradeExecuted
-            and (TRADE_FEE not in ledger.state.functions or TRADE_FEE not in ledger.registry)  # the first is faster
+            # the first test is faster
+            and (TRADE_FEE not in ledger.state.functions or TRADE_FEE not in ledger.registry)
             and (plain := build_plain_trade(ledger.state, record))
         ):
             entries, details = plain
@@ -369,13 +377,13 @@ class Transactor:
                 return
 
     def _block_new_debtors(self, now: UtcNs) -> None:
-        """Block the accounts that the last transaction has found overdrawn, before their positions are converted."""
+        """Block the accounts that the last transaction has made overdrawn. Do not wait for positions to be converted."""
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)
 
     def _revoke_owed_cash(self, now: UtcNs) -> None:
-        """Take out of the budgets the cash that must pay for the positions that have yet to be converted."""
+        """Revoke the budgeted cash that accounts will need to pay for their unconverted settled positions."""
         state = self.ledger.state
         if state.rules < Rules.RELEASE_1_5:
             return
@@ -383,9 +391,11 @@ class Transactor:
             self._allocator.revoke_uncovered([(account, quote) for account in state.budgets], now)
 
     def _follow_debits(self, transaction: Transaction, is_within_budgets: bool = False) -> None:
-        """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds.
+        """Block accounts and revoke budgets as necessary, after a transaction that may have taken budgeted funds.
 
-        All budgets are covered before each input record, so a trade that `is_within_budgets` leaves them covered.
+        An ordinary submission cannot take such funds, but a trade, a settlement or a forced operation can. The search
+        for uncovered budgets is skipped if the trade `is_within_budgets`: all budgets were covered before the trade,
+        and such a trade keeps them covered.
         """
         state, entries = self.ledger.state, transaction.entries
         if state.overdrawn:
@@ -397,9 +407,10 @@ class Transactor:
             self._allocator.revoke_uncovered(changed, transaction.time)
 
     def _review_budgets(self, account: str, now: UtcNs) -> None:
-        """Revoke the budgets that an account's funds do not cover and, if it is blocked, have its orders canceled.
+        """Revoke the budgets that an account's funds do not cover. If the account is blocked, also cancel its orders.
 
-        The cancels come last, because a budget that the matcher still had would admit new orders after them.
+        The revocations must reach the matcher first. If the orders were canceled first, the matcher could accept new
+        orders against the budget that it still has.
         """
         state = self.ledger.state
         partitions = state.budgets.get(account, {})

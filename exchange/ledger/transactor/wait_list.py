@@ -11,7 +11,10 @@ from exchange.records.ledger.operations import PlaceHold
 from exchange.runtime.times import UtcNs
 
 _MAX_PARTIES = 16
-"""The accounts kept for one hold name. There are more than two only if several waiting holds compete for the name."""
+"""The maximum number of accounts that `WaitList.parties` keeps for one hold name.
+
+A hold has two accounts. A name has more only if several waiting submissions try to place a hold under that name.
+"""
 
 
 class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
@@ -24,30 +27,34 @@ class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
     payload: bytes
     subjects: list[Subject]
     recalls: list[tuple[str, str]] = []
-    """The funds for which it has a demand, each an account and an asset."""
+    """The funds that are being recalled for this submission, each as (account, asset)."""
     lacking: tuple[str, str] | None = None
-    """The funds that it lacked at its last attempt."""
+    """The (account, asset) in which the submission lacked funds when it was last tried."""
     predecessors: int = 0
-    """The number of its subjects for which it waits behind an earlier submission."""
+    """The number of queues in which this submission waits behind an earlier one. It has one queue for each subject."""
     overtakes: Subject | None = None
-    """A subject for which it waits behind nothing, although later submissions wait behind it."""
+    """The subject in whose queue this submission does not wait for earlier ones. Later ones still wait for it.
+
+    Only a freeze has such a subject: its account.
+    """
 
 
 _decode = msgspec.msgpack.Decoder(tuple[int, list[WaitingSubmission], dict[str, list[str]]]).decode
 
 
 class WaitList:
-    """Keeps a queue for each subject. A submission may execute once it has no predecessors.
+    """The waiting submissions, with a queue for each subject. A submission may execute once it has no predecessors.
 
-    Adding or removing a submission takes time in proportion to its own subjects, and to those that it overtakes.
+    The time to add or remove a submission does not depend on the length of the list. It depends only on the number of
+    the submission's subjects, and of the submissions that it overtakes.
     """
 
     def __init__(self) -> None:
         self.next_number = 1
         self.submissions: OrderedDict[int, WaitingSubmission] = OrderedDict()
-        """By number. Unlike a dict, it finds its first item at once after many removals."""
+        """The submissions by number. An OrderedDict finds its first item in constant time, even after many removals."""
         self.parties: dict[str, list[str]] = {}
-        """By name, the accounts of the holds that waiting submissions place."""
+        """The source and target accounts of the holds that waiting submissions will place, by the name of the hold."""
         self._queues: dict[Subject, deque[WaitingSubmission]] = {}
 
     def find_first(self, subject: Subject) -> WaitingSubmission | None:
@@ -69,7 +76,7 @@ class WaitList:
             self.parties[hold.hold] = [*self.parties.get(hold.hold, ()), hold.source, hold.target][:_MAX_PARTIES]
 
     def remove(self, submission: WaitingSubmission) -> list[int]:
-        """Remove a submission without predecessors, and return the numbers of those for which it was the last one."""
+        """Remove a submission that has no predecessors. Return the numbers of the submissions that this unblocks."""
         del self.submissions[submission.number]
         ready = []
         for subject in submission.subjects:

@@ -64,8 +64,7 @@ class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
 
 
 class FreezeAccount(Payload, frozen=True, tag=Kind.FREEZE_ACCOUNT.value):
-    """Freezes an account, so that later submissions that would move its funds are rejected. Its trades are still
-    booked.
+    """Freezes an account. Later submissions that would move its funds are rejected, but its trades are still booked.
 
     From the rules of release 1.2 on, it can still receive deposits.
     """

@@ -99,8 +99,7 @@ class Status(IntEnum):
 
     UNKNOWN_TRANSACTION = 30
     NOT_REVERSIBLE = 31
-    """The original transaction moved nothing or is a trade. Or the reversal is forced, and the original is no deposit.
-    """
+    """The original moved nothing or is a trade. Also used if a reversal is forced and the original is not a deposit."""
     TOO_OLD_TO_REVERSE = 32
     """The ledger no longer remembers whether the transaction was reversed."""
     ALREADY_REVERSED = 33

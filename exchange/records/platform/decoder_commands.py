@@ -14,8 +14,7 @@ STREAM = "operator"
 
 
 class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.value):
-    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it without processing it.
-    """
+    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it unprocessed."""
 
     decoder: str
     partition: str
@@ -47,8 +46,7 @@ class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
 
 
 class FirstReleaseRetired(Payload, frozen=True, tag=Kind.FIRST_RELEASE_RETIRED.value):
-    """Stops release 1.0 from running or activating a decoder, which works because that release cannot decode the
-    record.
+    """Stops release 1.0 from running or activating a decoder, because that release cannot decode this record.
 
     The record has no other effect. Later releases do not need one like it, because they check the venue's rules before
     an activation (decision 157).

@@ -25,8 +25,7 @@ class BandRejects(IntEnum):
     THROUGH = 2
     """Only a bid above the band or an offer below it. This is the wide band."""
     NOTHING = 3
-    """No price, because the instrument has volatility auctions. A price outside the band starts or extends an auction.
-    """
+    """No price is rejected. A price outside the band starts or extends a volatility auction instead of trading."""
 
 
 class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -52,8 +51,7 @@ class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknow
 
 
 class AuctionEnd(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """When an auction with a time limit is due to end. If `is_extended` is set, the auction cannot be extended again.
-    """
+    """When an auction with a time limit is due to end. If `is_extended` is set, it cannot be extended again."""
 
     time: UtcNs
     is_extended: bool

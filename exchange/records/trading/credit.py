@@ -39,8 +39,7 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 
 
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
-    """The matcher gives `amount` of a budget back to the ledger. Open orders reserve `reserved` of the remaining
-    budget.
+    """The matcher returns `amount` of a budget to the ledger. `reserved` is what its open orders still need.
 
     `recall` identifies the RecallBudget that this record answers. It is 0 if the record is unsolicited: after a
     close-out, or to report a change of `reserved`. `amount` may be 0.
@@ -95,8 +94,7 @@ class RevokeBudget(CreditRecord, frozen=True, tag=Kind.REVOKE_BUDGET.value):
 
 
 class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
-    """An effect: asks the matcher of `partition` to return its unused budget. `recall` is the id of this transaction.
-    """
+    """An effect: asks the matcher of `partition` to return its unused budget. `recall` is this transaction's id."""
 
     partition: _Name
     recall: int

@@ -582,8 +582,7 @@ NAME_KEYS: Mapping[type[Table], str] = {
 
 
 def name_token_session(token: str, monitor: str) -> str:
-    """Return the CompID of a member token's FIX session. `monitor` is the name of the process that holds the session.
-    """
+    """Return the CompID of a member token's FIX session. `monitor` names the process that holds the session."""
     return f"{token}@{monitor}"
 
 

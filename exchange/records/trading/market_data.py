@@ -76,8 +76,7 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
 
     @property
     def key(self) -> tuple[int, int]:
-        """The trade's cause and number. Sorting by this key puts a partition's trades in the order of their execution.
-        """
+        """The trade's cause and number. This key sorts a partition's trades in the order of their execution."""
         return self.cause, self.number
 
 

@@ -22,8 +22,7 @@ from exchange.records.trading.reject_reasons import RejectReason
 from exchange.runtime.times import UtcNs
 
 NO_ORDER = -1
-"""A placeholder for an order's position. It stands for a ClOrdID that never had an order, or a malformed OrderID(37).
-"""
+"""The order position that means "no order": for a ClOrdID that never had an order, or for a malformed OrderID(37)."""
 
 Unsigned = Annotated[int, msgspec.Meta(ge=0, le=MAX_INT)]
 _Time = Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)]
@@ -114,7 +113,10 @@ class SelfTradeMode(IntEnum):
     CANCEL_OLDEST = 2
     CANCEL_BOTH = 3
     DECREMENT = 100
-    """Both orders are reduced by the smaller of their unfilled quantities. FIX leaves values from 100 to venues."""
+    """Both orders are reduced by the smaller of their unfilled quantities.
+
+    This mode is not in the FIX standard, which reserves values of 100 and above for bilateral use.
+    """
 
 
 class MassScope(IntEnum):
@@ -454,8 +456,7 @@ def unwrap(record: OrderStreamPayload) -> SessionRecord:
 
 
 def set_options(request: NewOrder | ReplaceOrder, **options: object) -> NewOrder | ReplaceOrder:
-    """Return a copy of an order or replace in which the given fields of OrderOptions are set. Other options are kept.
-    """
+    """Return a copy of an order or replace with the given fields of OrderOptions set. Its other options are kept."""
     current = request.attributes.options if isinstance(request, NewOrder) else request.options
     changed = replace(current or OrderOptions(), **options)
     if changed == OrderOptions():

@@ -265,8 +265,7 @@ class SessionRemoved(Payload, frozen=True, tag=Kind.SESSION_REMOVED.value):
 
 
 class SessionDisabled(Payload, frozen=True, tag=Kind.SESSION_DISABLED.value):
-    """Disables a FIX session: it is logged out, and its Logons are rejected. With `disabled` false, enables it again.
-    """
+    """Logs a FIX session out and rejects its Logons. With `disabled` false, it enables the session again."""
 
     session: _Text
     disabled: bool
@@ -323,8 +322,9 @@ class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value)
 class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
     """Enters or leaves safe mode.
 
-    In safe mode, nothing trades and no announced result is paid. A token may give only commands that restrict the venue
-    further. A release that does not know this record refuses to start the venue, as it does for a RulesSet.
+    In safe mode, nothing trades and no announced result is paid. Tokens can only read, and give restrictive commands
+    such as cancels and halts. A release that does not know this record refuses to start the venue, as it does for a
+    RulesSet.
     """
 
     active: bool

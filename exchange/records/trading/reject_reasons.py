@@ -70,9 +70,10 @@ class RejectReason(IntEnum):
     QUANTITY_TOO_LARGE = 12
     """OrderQty(38) exceeds the instrument's maximum order size."""
     INVALID_EXPIRY = 80
-    """A GTD order lacks exactly one of ExpireTime(126) and ExpireDate(432), or has expired already.
+    """The order's expiry is invalid.
 
-    Also used if an order that is not GTD has either field.
+    A GTD order needs either ExpireTime(126) or ExpireDate(432), but not both, and must not have expired already. Any
+    other order may have neither field.
     """
     INVALID_STOP_PRICE = 81
     """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""

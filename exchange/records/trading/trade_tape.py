@@ -80,8 +80,7 @@ class CancelReason(IntEnum):
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant lacks the funds for the rest of a market order, or for an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
-    """A market buy used up this partition's budget, and could not wait for more. The participant may have other funds.
-    """
+    """A market buy used up this partition's budget, and could not wait for the participant's other funds."""
     BUDGETS_SUSPENDED = 35
     """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
     CREDIT_CHECK_ENDED = 36
@@ -557,8 +556,7 @@ class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
 
 
 class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):
-    """A kill switch was activated or lifted. `orders` is the number of orders that it canceled just before this record.
-    """
+    """A kill switch was activated or lifted. `orders` counts the orders that it canceled, just before this record."""
 
     scope: KillScope
     name: str
@@ -631,7 +629,6 @@ _REQUEST_SOURCES = (Requester, Response, OrderAccepted, StatusReport)
 
 
 def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:
-    """Return the object whose fields identify the request that a record answers, or None if the record is unsolicited.
-    """
+    """Return the object that identifies the request which a record answers, or None if the record is unsolicited."""
     source = record.requester if isinstance(record, _WITH_REQUESTER) else record
     return source if isinstance(source, _REQUEST_SOURCES) else None
