@@ -16,7 +16,7 @@ StreamPosition = NewType("StreamPosition", int)
 """A record's index in its stream. It counts from 0 and has no gaps."""
 
 End = NewType("End", int)
-"""One more than the last position of a partition, or than the last position that has reached some commit level."""
+"""One more than the last partition position. A partition also has an end at each commit level, such as durable."""
 
 StreamEnd = NewType("StreamEnd", int)
 """One more than the last stream position."""

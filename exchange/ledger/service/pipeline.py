@@ -23,9 +23,10 @@ from exchange.streams.api import Publication, ReadGapError
 
 _FIRST = attrgetter("first")
 MAX_OVERTAKEN_S = 60
-"""For how many seconds the oldest batch may make no progress after later operations have been committed.
+"""The timeout for the oldest batch, if it makes no progress although later operations have been committed.
 
-An operation that waits for a recall is overtaken for a few seconds. After this long, its transaction must be missing.
+An operation that waits for a recall is overtaken only for a few seconds. After this timeout, the pipeline concludes
+that the operation's transaction is missing.
 """
 
 

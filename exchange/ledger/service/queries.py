@@ -99,7 +99,8 @@ class BackwardCursor:
         position = self._state.find_position(transaction_id)
         assert position is not None
         if 0 < self._first - position < len(self._payloads):
-            with suppress(LogError, ReadGapError):  # an earlier block may be unreadable although this one is not
+            # Ignore errors: this also reads earlier blocks, which may be unreadable even if the wanted one is not.
+            with suppress(LogError, ReadGapError):
                 await self._read_behind(position)
         if not self._has(position):
             try:

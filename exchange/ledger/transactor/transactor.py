@@ -377,7 +377,7 @@ class Transactor:
                 return
 
     def _block_new_debtors(self, now: UtcNs) -> None:
-        """Block the accounts that the last transaction has made overdrawn. Do not wait for positions to be converted."""
+        """Block the accounts that the last transaction has made overdrawn, even before positions are converted."""
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)

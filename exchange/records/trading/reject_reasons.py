@@ -151,11 +151,7 @@ class RejectCategory(Enum):
 
 
 def _classify(reason: RejectReason) -> RejectCategory:
-    """Return a reason's category.
-
-    There is no default, so mypy forces a choice for each new reason. With the wrong category, a rejected replace would
-    leave a member's quote in the book at its old price.
-    """
+    """Return a reason's category. There is no default case, so that mypy forces a choice for each new reason."""
     match reason:
         case (
             RejectReason.THROTTLED
@@ -227,7 +223,11 @@ def _classify(reason: RejectReason) -> RejectCategory:
 
 
 REJECT_CATEGORIES = {reason: _classify(reason) for reason in RejectReason}
-"""The category of each reason. Replays of old logs depend on it, so a change requires a new value of Rules."""
+"""The category of each reason.
+
+With the wrong category, a rejected replace could leave a member's quote in the book at its old price. Replays of old
+logs depend on the categories, so changing that of a released reason requires a new value of Rules.
+"""
 
 UNIT_REJECTS = frozenset(
     (
