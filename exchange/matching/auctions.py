@@ -1,9 +1,10 @@
 """The auction price, the uncross and the indicative price of one instrument (docs/reference/rules.md, auctions).
 
-The price is chosen by volume, surplus, market pressure and reference price, in that order.
+The auction price is the one with the most volume. Ties are broken by the least surplus, then by market pressure (the
+side that has the surplus), and then by the distance from the reference price.
 
-Market pressure lets one large order set the price at its own limit, which may be mistyped. A price outside the wide
-band is therefore moved towards the reference price, as far as the same volume still trades.
+Through market pressure, one large order can set the price at its own limit, which may be mistyped. A price outside the
+wide band is therefore moved towards the reference price, as far as the same volume still trades.
 """
 
 from collections.abc import Mapping
@@ -29,7 +30,10 @@ class Interest(NamedTuple):
 
 
 def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -> AuctionPrice | None:
-    """Return the outcome of an uncross, or None if nothing would trade. The cost depends only on the price levels."""
+    """Return the outcome of an uncross, or None if nothing would trade.
+
+    The running time depends on the number of price levels, and not on the number of orders.
+    """
     candidates = _find_best_candidates(buys, sells)
     price = _choose_price(candidates, reference) if candidates else reference
     return None if price is None else _find_outcome_at(price, buys, sells)
@@ -42,7 +46,10 @@ def _find_outcome_at(price: int, buys: Interest, sells: Interest) -> AuctionPric
 
 
 def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
-    """Return the price and surplus of the limits with the most volume and then the least surplus, lowest first."""
+    """Return (price, surplus) for each of the best limit prices, in ascending order of price.
+
+    The best prices are those with the most volume and, among these, the least surplus.
+    """
     demand, supply = buys.market + sum(buys.levels.values()), sells.market
     best = -1, 0
     candidates: list[tuple[int, int]] = []
@@ -59,7 +66,8 @@ def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, in
 
 def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> int:
     prices = [price for price, _ in candidates]
-    # If only one side has a surplus, the range shrinks to the candidate that is worst for that side.
+    # If only the buyers have a surplus, `low` and `high` are both the highest candidate. If only the sellers have one,
+    # both are the lowest.
     low = max((price for price, surplus in candidates if surplus > 0), default=min(prices))
     high = min((price for price, surplus in candidates if surplus < 0), default=max(prices))
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
@@ -78,9 +86,13 @@ def _move_towards(reference: int, outcome: AuctionPrice, buys: Interest, sells: 
 
 
 def prepare_uncross(market: Market, instrument: TradedInstrument, live: LiveOrders) -> AuctionPrice | None:
-    """Cancel the market buys that may not trade at the auction price, and return the outcome without them."""
+    """Cancel the market buys that would cost too much at the auction price, and return the outcome without them.
+
+    A buy costs too much if it exceeds its participant's `max_notional` or budget.
+    """
     outcome = _find_outcome(instrument)
-    may_lack_funds = market.credit and instrument.max_price is None  # otherwise they have reserved their worst case
+    # In a collateralized contract, a market buy has already reserved its worst case.
+    may_lack_funds = market.credit and instrument.max_price is None
     while outcome is not None and (
         _cancel_too_large(market, instrument, outcome.price, live)
         or (may_lack_funds and _cancel_unfunded(market, instrument, outcome.price, live))
@@ -109,7 +121,8 @@ def uncross(
     for order in _list_collected(instrument):
         live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
-    market.count_open_lots(instrument)  # continuous trading must not pay for a count that only the auction needed
+    # Stop counting open lots if only the auction needed them. The count would slow down continuous trading.
+    market.count_open_lots(instrument)
 
 
 def is_crossed(instrument: TradedInstrument) -> bool:
@@ -141,14 +154,14 @@ def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, l
             unfunded.append(order)
         else:
             funds.reprice(order, price)
-            market.recount(order)  # the auction may be extended, and then goes on using its sums
+            market.recount(order)  # the sums in OpenLots must stay correct, in case the auction is extended
     for order in unfunded:
         live.cancel(order, market.explain_unfunded(order))
     return bool(unfunded)
 
 
 def cancel_collected(instrument: TradedInstrument, time_in_force: int, live: LiveOrders) -> None:
-    """Cancel the at-the-opening or at-the-close orders that were collected for an auction that had no uncross."""
+    """Cancel the at-the-opening or the at-the-close orders, because their auction has ended without an uncross."""
     for order in _list_collected(instrument):
         if order.attributes.time_in_force == time_in_force:
             live.cancel(order, CancelReason.AUCTION_REMAINDER)
@@ -187,7 +200,7 @@ def _collect_interest(instrument: TradedInstrument) -> tuple[Interest, Interest]
 
 
 def _collect_levels(side: BookSide, best_opposite: int | None, takes_all: bool) -> dict[int, int]:
-    """Return the lots by price, of all levels or of those that cross the opposite side."""
+    """Return the lots at each price that crosses the opposite side or, with `takes_all`, at every price."""
     levels = {}
     for level in side.levels():
         if not takes_all and (best_opposite is None or side.sign * level.price < side.sign * best_opposite):

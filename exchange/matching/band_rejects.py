@@ -1,4 +1,6 @@
-"""Notices an instrument that cannot trade because its price band rejects the orders at the market's real price.
+"""Detects an instrument whose market has moved outside its price band, so that the band blocks all trading.
+
+The sign of this is a long series of band rejects, during which nothing trades and the band does not move.
 
 This is only for monitoring. Like the other counts of `Activity`, it affects neither the output nor the snapshot.
 """
@@ -12,15 +14,22 @@ from exchange.records.trading.order_entry import OrderAttributes, Side
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 _MIN_REJECTS = 10
-"""More than a trader makes who mistypes a price and tries again."""
+"""The rejects that a series needs to raise an alert. A trader who mistypes a price and retries causes fewer."""
 _MIN_DURATION_NS = 30 * SECOND_NS
 _FORGET_AFTER_NS = 900 * SECOND_NS
-"""Members give up after a while. The operator must have time to see the alert first."""
+"""How long after its last reject a series is forgotten.
+
+It is long, because members stop sending orders after a while, and the operator must still see the alert.
+"""
 
 
 @dataclass(slots=True)
 class _Series:
-    """The rejects since `first`. `market` has the count of trades and the band then, and `orders` that of orders."""
+    """A series of band rejects in one instrument, from the time `first` to the time `last`.
+
+    Two fields describe the instrument at the start of the series. `market` has its number of trades and the limits of
+    its band. `orders` is its number of accepted orders.
+    """
 
     market: tuple[int, int, int]
     orders: int
@@ -28,12 +37,15 @@ class _Series:
     last: UtcNs
     rejects: int = 0
     aggressive_rejects: int = 0
-    """The bids above the band and the offers below it."""
+    """How many of the rejects were of bids above the band or of offers below it."""
     participants: set[str] = field(default_factory=set)
 
 
 class BandRejectCounter:
-    """Keeps each instrument's latest series of rejects. `orders` and `trades` are the live counts by symbol."""
+    """Keeps each instrument's latest series of band rejects.
+
+    `orders` and `trades` are the matcher's running counts of accepted orders and of trades, by symbol.
+    """
 
     def __init__(self, orders: Mapping[str, int], trades: Mapping[str, int]) -> None:
         self._orders = orders
@@ -41,12 +53,15 @@ class BandRejectCounter:
         self._series: dict[str, _Series] = {}
 
     def add(self, instrument: TradedInstrument, participant: str, attributes: OrderAttributes, now: UtcNs) -> None:
-        """Count an order or a replace that the band has rejected or, with volatility auctions, kept from trading."""
+        """Count an order or a cancel/replace that the band has blocked.
+
+        The band has either rejected it or, in an instrument with volatility auctions, kept it from trading.
+        """
         price, (own_side, _) = attributes.price or 0, instrument.sides[attributes.side]
         is_buy = attributes.side is Side.BUY
         is_aggressive = price > instrument.band.highest if is_buy else price < instrument.band.lowest
         if not is_aggressive and own_side.best() is not None:
-            return  # it would only have rested behind better prices
+            return  # the order would only have rested behind better prices, so no trade was blocked
         series = self._series.get(instrument.symbol)
         if series is None or not self._continues(series, instrument, now):
             orders = self._orders.get(instrument.symbol, 0)
@@ -57,10 +72,11 @@ class BandRejectCounter:
         series.participants.add(participant)
 
     def list_blocked(self, instruments: Mapping[str, TradedInstrument], now: UtcNs) -> dict[str, int]:
-        """Return the number of rejected participants for each instrument that its band keeps from trading."""
+        """Return the symbols in which the band blocks trading, each with the number of participants it has rejected."""
         blocked = {}
         for symbol, series in self._series.items():
-            # One participant's short burst is a mistake, however long the market then stays quiet.
+            # With only one participant, the rejects themselves must span the minimum duration. A short burst is just
+            # that participant's mistake, even if the market then stays quiet.
             end = now if len(series.participants) > 1 else series.last
             is_long = series.rejects >= _MIN_REJECTS and end - series.first >= _MIN_DURATION_NS
             if is_long and self._continues(series, instruments[symbol], now):
@@ -68,8 +84,12 @@ class BandRejectCounter:
         return blocked
 
     def _continues(self, series: _Series, instrument: TradedInstrument, now: UtcNs) -> bool:
-        """Return whether nothing has traded, the band is the same, and aggressive rejects outweigh accepted orders."""
-        # With volatility auctions, the orders that the band keeps from trading are accepted too.
+        """Return whether a series still suggests that the band blocks trading.
+
+        A trade or a move of the band ends the series. So does accepting more orders than the band has rejected as too
+        aggressive.
+        """
+        # With volatility auctions, even blocked orders are accepted, so the number of accepted orders says nothing.
         accepted = 0 if instrument.volatility_auction_s else self._orders.get(instrument.symbol, 0) - series.orders
         return (
             instrument.phase in ACCEPTED

@@ -1,4 +1,7 @@
-"""A credit-checked participant's state in one symbol partition (docs/internals/credit.md). Amounts are exact."""
+"""A credit-checked participant's budgets and parked requests in one symbol partition (docs/internals/credit.md).
+
+All amounts are exact: they are integers with EXACT_DECIMALS decimal places, and are never rounded.
+"""
 
 from collections import OrderedDict, defaultdict
 from typing import NamedTuple
@@ -18,32 +21,37 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Budget(msgspec.Struct, gc=False):
-    """The `amount` of one asset that a participant may still spend, of which its live orders have `reserved` a part.
+    """A participant's funds in one asset, which it may spend in this partition.
 
-    `reserved` can exceed `amount` for a moment, when an operator's action has lowered the funds or raised the cost.
+    `amount` is what it has not spent yet, and `reserved` is the part of `amount` that its live orders need. `reserved`
+    can briefly exceed `amount`, after the operator has lowered the funds or raised a fee.
     """
 
     amount: int = 0
     reserved: int = 0
     scale: int = 0
-    """The decimal places of the asset, which come with each grant."""
+    """The number of decimal places of the asset. Each grant states it."""
     requested_at: UtcNs = 0
-    """The time of the request that the ledger has yet to answer, or 0."""
+    """When the matcher asked the ledger for more funds, or 0 if no such request is pending."""
     refused_through: int = -1
-    """The position of the last request to which the ledger answered that it has no more free funds.
+    """The log position of the last budget request that the ledger answered with "no more free funds".
 
-    An order up to this position that lacks funds is rejected. A later one asks again, because funds may have arrived.
+    If an order up to this position lacks funds, it is rejected. For a later order, the matcher asks the ledger again,
+    because funds may have arrived since.
     """
     is_frozen: bool = False
 
     @property
     def unused(self) -> int:
-        """What new orders may use."""
+        """The part of the budget that no order has reserved, and that new orders may use."""
         return self.amount - self.reserved
 
 
 class Claim(NamedTuple):
-    """What an order in a collateralized contract can lose if the contract pays 0, and if it pays its `max_price`."""
+    """What an order in a collateralized contract can lose, in each of the contract's two extreme outcomes.
+
+    `at_zero` is the loss if the contract pays 0, and `at_max` the loss if it pays its `max_price`.
+    """
 
     at_zero: int
     at_max: int
@@ -62,7 +70,7 @@ class Exposure:
         self._at_zero = self._at_max = 0
         """The sums of the claims."""
         self.reserved = 0
-        """What the orders reserve of the budget together."""
+        """The amount of the budget that all these orders reserve together."""
 
     @property
     def is_empty(self) -> bool:
@@ -78,11 +86,10 @@ class Exposure:
             self._claims[order.position] = claim
 
     def find_reservation(self, payout: int, without: Order | None = None, added: Claim = NO_CLAIM) -> int:
-        """Return what the orders must reserve, which is the requirement minus the position's collateral.
+        """Return what the orders must reserve: the requirement (see collateral.py) minus the position's collateral.
 
-        `payout` is what the position gets if the contract pays its `max_price`.
-
-        The claim of the order `without` is left out, and the claim `added` is included.
+        `payout` is what the position gets if the contract pays its `max_price`. It is negative for a short position. To
+        try out a change, pass an order to leave out as `without`, and a claim to include as `added`.
         """
         at_zero, at_max = self._add_up(without, added)
         uncovered = at_max - payout
@@ -97,9 +104,10 @@ class Exposure:
 
 
 class ParkedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """A valid request that waits for funds, or behind one that does. It was sequenced at `position` and `time`.
+    """A valid order or cancel/replace that waits for funds, or is queued behind a request that does.
 
-    `order_position` identifies the order that it enters or replaces.
+    The request was sequenced at `position` and `time`. `order_position` identifies the order that it enters or
+    replaces.
     """
 
     position: int
@@ -140,7 +148,10 @@ class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
 
 
 class Credit:
-    """One participant's budgets by asset, and its parked requests. Its budgets were started at position `since`."""
+    """One participant's budgets and parked requests.
+
+    `since` is the log position at which its credit check began, or its budgets were last reset.
+    """
 
     __slots__ = (
         "_ids",
@@ -160,26 +171,35 @@ class Credit:
         self._ids = ids
         self.since = since
         self.budgets: defaultdict[str, Budget] = defaultdict(Budget)
-        """By asset. A budget is empty on first use, and is part of the snapshot from then on."""
+        """The budgets by asset. Looking up a new asset creates an empty budget, which is then part of the snapshot."""
         self.reservations: dict[int, int] = {}
         """What each live order reserves of its budget, by order position."""
         self.exposures: dict[str, Exposure] = {}
-        """What the orders in each collateralized contract reserve together, by symbol. They have no `reservations`."""
+        """What the orders in each collateralized contract reserve together, by symbol.
+
+        These orders have no entries in `reservations`.
+        """
         self.estimates: dict[int, int] = {}
-        """The price in ticks at which each live buy order without a limit is reserved, by order position."""
+        """The estimated price, in ticks, for which each live buy without a limit reserves funds. By order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
-        """By position, oldest first."""
+        """The requests that wait for funds, by log position, oldest first."""
         self.parked_stops: OrderedDict[int, ParkedStop] = OrderedDict()  # a dict is slow to find its first entry
-        """By order position, in the order in which they were triggered. They go before the parked requests."""
+        """The triggered stops that wait for funds, by order position, in the order in which they were triggered.
+
+        They are released before the parked requests.
+        """
         self.is_suspended = False
         """Whether the budgets are out of use, because the matcher and the ledger may disagree about their amounts."""
         self.blocked_through = -1
-        """The `request` of the last BlockOrders."""
+        """The log position up to which the ledger's last BlockOrders has rejected the participant's requests."""
         self.granted_since_block: dict[str, None] = {}
-        """The assets granted for a request after `blocked_through`. Such a grant shows that the block has ended."""
+        """The assets that the ledger has granted for a request after `blocked_through`.
+
+        The ledger grants nothing to a blocked account, so any entry shows that the block has ended.
+        """
 
     def park(self, parked: ParkedRequest) -> None:
-        """Add a request at the back or, if it is older than the others, at the front."""
+        """Park a request at the back of the queue. A request that is parked again after a retry goes to the front."""
         is_oldest = bool(self.parked) and parked.position < next(iter(self.parked))
         self.parked[parked.position] = parked
         if is_oldest:
@@ -233,12 +253,18 @@ class Credit:
 
 
 def find_spent_asset(instrument: TradedInstrument, side: Side) -> str:
-    """Return the asset that an order spends: the quote asset, or the base asset for a sell that delivers it."""
+    """Return the asset that an order spends.
+
+    A buy spends the quote asset, and a sell the base asset. In a collateralized contract, both spend the quote asset.
+    """
     return instrument.quote_asset if side is _BUY or instrument.max_price is not None else instrument.base_asset
 
 
 def find_lot_cost(instrument: TradedInstrument, side: Side, price: int, rate: int = 0) -> int:
-    """Return what one lot at `price` ticks spends, with a fee at `rate`. A seller pays its fee from the proceeds."""
+    """Return how much of its budget an order spends on one lot at `price` ticks.
+
+    For a buy, that includes the fee at `rate`. A sell only delivers the lot, and pays its fee from the proceeds.
+    """
     if side is not _BUY:
         return instrument.lot_quantity
     value = price * instrument.tick_value

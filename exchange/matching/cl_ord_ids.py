@@ -1,8 +1,9 @@
-"""Tracks the ClOrdIDs that a participant has used, and resolves the order that a request refers to.
+"""Tracks the ClOrdIDs that a participant has used, and finds the order that a request refers to.
 
-ClOrdIDs are unique per participant, across its sessions. Those of all live orders are kept, and a bounded history of
-the rest: terminal orders, rejected orders, other requests and IDs superseded by a replace. It lets the matcher detect
-duplicates (FIX 4.4 vol. 1, ClOrdID(11) is unique) and report an order's final status to a late cancel.
+ClOrdIDs are unique per participant, across its sessions. The matcher keeps the ClOrdID of every live order. It also
+keeps a bounded **history** of other ClOrdIDs: those of terminal orders, rejected orders and other requests, and those
+that a cancel/replace has superseded. With the history, it detects duplicates (FIX 4.4 vol. 1, ClOrdID(11) is unique),
+and reports an order's final status in response to a late cancel.
 
 Lookup is by OrderID(37) if present, otherwise by ClOrdID. Any session of a participant may act on any of that
 participant's orders (architecture, sessions).
@@ -35,13 +36,16 @@ REMEMBERED_ORDERS = 100_000
 """The minimum number of recent ClOrdIDs remembered per participant (limit `remembered_orders`)."""
 
 MOVED_ORDER = -2
-"""The order position of a ClOrdID whose order was entered in another partition, before its instrument moved."""
+"""Stored in place of an order position if the order was entered in another partition, before its instrument moved."""
 
 RECENT_REJECTED_REPLACES = 100
-"""The number of a participant's latest rejected replaces whose ClOrdIDs stand for their orders, live or not."""
+"""How many of a participant's latest rejected replaces are remembered, even if their orders have ended.
+
+A later request can use the ClOrdID of a remembered replace to refer to the order.
+"""
 
 PAGE = 512
-"""ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
+"""The number of ClOrdIDs in one page, which is an immutable part of a snapshot. Changing it changes the format."""
 
 OrderGroup = tuple[str, str, int]
 """The session, symbol and side of an order, by which mass requests select."""
@@ -50,7 +54,7 @@ _Entry = TypeVar("_Entry")
 
 
 class AmendedTotals(NamedTuple):
-    """The state of a terminal order after a bust or correction. It overrides that of the order's terminal record."""
+    """The totals and status of a terminal order after a bust or correction. They override its terminal record."""
 
     cum_qty: int
     notional: Notional
@@ -77,7 +81,7 @@ class GenerationSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=
 class Generation:
     """An append-only batch of remembered ClOrdIDs, in insertion order.
 
-    `number` counts the participant's generations.
+    A participant's history consists of two generations (see ClOrdIds). Each new generation gets a higher `number`.
     """
 
     __slots__ = ("_paged_count", "adopted", "amended", "number", "pages", "positions", "reopened", "terminal_records")
@@ -85,15 +89,21 @@ class Generation:
     def __init__(self, number: int) -> None:
         self.number = number
         self.positions: dict[str, int] = {}
-        """ClOrdID to order position, NO_ORDER for a rejected order or request and for a mass cancel."""
+        """Maps ClOrdID to order position. The ID of a rejected request or of a mass cancel maps to NO_ORDER."""
         self.terminal_records: dict[int, bytes] = {}
         """Maps order position to the encoded tape record that made the order terminal."""
         self.amended: dict[int, AmendedTotals] = {}
-        """By order position, for orders in `terminal_records`. Pages are immutable, so these are saved separately."""
+        """The totals of the terminal orders that have had a bust or correction, by order position.
+
+        Snapshots store them outside the pages, because a page never changes.
+        """
         self.reopened: dict[int, None] = {}
-        """The orders in `terminal_records` that were live again. A page may have their earlier terminal record."""
+        """The positions of the terminal orders that a sandbox has made live again.
+
+        A page may hold an outdated terminal record for such an order, so snapshots store the latest one separately.
+        """
         self.pages: list[bytes] = []
-        """The encoded snapshot pages, which hold all but the newest entries of both maps."""
+        """The encoded snapshot pages. They hold all but the newest entries of `positions` and `terminal_records`."""
         self.adopted = 0
         """The number of entries that came from other partitions. They do not count towards the limit."""
         self._paged_count = 0
@@ -101,8 +111,8 @@ class Generation:
     def close_page(self) -> None:
         """Encode the entries that are not yet in a page.
 
-        This is done eagerly, while they are in the CPU cache. The forked snapshot process would pay several times as
-        much in cache misses and copy-on-write.
+        The matcher does this as it goes, while the entries are still in the CPU cache. In the forked child that writes
+        a snapshot, cache misses and copy-on-write would make it several times slower.
         """
         page = msgspec.msgpack.encode(self._unpaged_entries())
         self.pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
@@ -114,7 +124,7 @@ class Generation:
             yield Part(f"{participant}/{self.number}/{page}", immutable=True, encode=data.__bytes__)
 
     def state(self) -> GenerationSnapshot:
-        """Return the snapshot state that is not in a page."""
+        """Return the state for a snapshot, except for the closed pages, which `parts` yields."""
         reopened = {position: self.terminal_records[position] for position in self.reopened}
         return GenerationSnapshot(self.number, len(self.pages), self._unpaged_entries(), reopened)
 
@@ -133,7 +143,8 @@ class Generation:
         """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
         count = len(self.positions) - self._paged_count
         positions = _last(self.positions.values(), count)
-        # An order has one ID per replace and cancel. Store its record only with the first of them in the page.
+        # An order has a further ClOrdID for each replace and cancel. Store its terminal record only once in the page,
+        # with the first of these IDs.
         records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
         return ClOrdIdPage(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
 
@@ -154,11 +165,14 @@ def _group_of(order: Order) -> OrderGroup:
 
 
 class ClOrdIds:
-    """The ClOrdIDs of one participant.
+    """The ClOrdIDs of one participant: those of its live orders, and its history.
 
-    The history has two generations. When the younger reaches the limit N, it replaces the older, which is evicted. This
-    keeps N to 2N IDs at the cost of one insertion each. An evicted generation is freed one entry at a time, because
-    freeing it at once would stall the matcher for tens of milliseconds. `id_aging.py` also evicts by age.
+    The history has two generations, and new IDs go into the younger one. When that holds N IDs (the limit
+    `remembered_orders`), it becomes the older generation, and the previous older one is evicted. The history thus keeps
+    between N and 2N IDs, at the cost of one insertion for each. `id_aging.py` also evicts by age.
+
+    An evicted generation is freed one entry at a time, because freeing it at once would stall the matcher for tens of
+    milliseconds.
     """
 
     __slots__ = (
@@ -176,11 +190,11 @@ class ClOrdIds:
         self.live: dict[str, Order] = {}
         self.live_positions: dict[int, Order] = {}
         self.parked_replaces: dict[str, int] = {}
-        """The order position of each replace that waits for funds, by its ClOrdID. Credit maintains it."""
+        """Maps the ClOrdID of each replace that waits for funds to its order's position. `Credit` maintains it."""
         self.rejected_replaces: dict[str, int] = {}
-        """The order position of each rejected replace, by its ClOrdID, oldest first.
+        """Maps the ClOrdID of each rejected replace to its order's position, oldest first.
 
-        It is separate from the history, because an admission reject does not consume the ClOrdID.
+        It is separate from the history, because a replace that the gateway did not admit leaves its ClOrdID unused.
         """
         self.younger = Generation(1)
         self.older = Generation(0)
@@ -197,13 +211,13 @@ class ClOrdIds:
         )
 
     def add_live(self, order: Order) -> None:
-        """Register a resting order. Its ClOrdID must be unused."""
+        """Register a live order. Its ClOrdID must be unused."""
         self.live[order.cl_ord_id] = self.live_positions[order.position] = order
         if self._groups is not None:
             self._groups.setdefault(_group_of(order), {})[order.position] = order
 
     def remove_live(self, order: Order) -> None:
-        """Unregister an order that has the attributes with which it was registered."""
+        """Unregister a live order. Its ClOrdID, symbol and side must not have changed since `add_live`."""
         del self.live[order.cl_ord_id]
         del self.live_positions[order.position]
         if self._groups is not None:
@@ -218,10 +232,10 @@ class ClOrdIds:
         self.remember(order.cl_ord_id, order.position, terminal_record, limit)
 
     def group_live_orders(self) -> Mapping[OrderGroup, Mapping[int, Order]]:
-        """Return the live orders by group and position, in no defined order.
+        """Return the live orders by OrderGroup and then by position, in no defined order.
 
-        A mass cancel is never throttled, so it must not visit the orders that it leaves alone. The index is built on
-        first use, so that it costs nothing for a participant that sends no mass requests.
+        A mass cancel is never throttled, so it must be cheap. With this index, it visits only the orders that it
+        cancels. The index is built on first use, so it costs nothing for a participant that sends no mass requests.
         """
         if self._groups is None:
             self._groups = {}
@@ -249,10 +263,11 @@ class ClOrdIds:
             self._close_page(remembered - younger.adopted >= limit)
 
     def remember_rejected_replace(self, cl_ord_id: str, order_position: int) -> None:
-        """Let a rejected replace's ClOrdID stand for its order, because the member may already have sent a cancel.
+        """Remember the ClOrdID of a rejected replace, so that a later request can refer to the order by it.
 
-        That cancel names the order's latest replace, and may wait behind any number of other requests. So the latest
-        ClOrdID of each live order is kept, in addition to the recent ones.
+        The member may have sent a cancel with this ID as OrigClOrdID before it saw the reject. That cancel can arrive
+        after any number of other requests. So besides the most recent entries, the latest entry of each live order is
+        kept.
         """
         rejected = self.rejected_replaces
         rejected.pop(cl_ord_id, None)
@@ -263,9 +278,10 @@ class ClOrdIds:
             self.rejected_replaces = {name: position for name, position in rejected.items() if name in kept}
 
     def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
-        """Add ClOrdIDs from another partition with MOVED_ORDER or NO_ORDER. This evicts nothing.
+        """Add the ClOrdIDs that a moved instrument brings from another partition. This evicts nothing.
 
-        Each is remembered for as long as a new ID. One that identifies an order here continues to do so.
+        `order_position` is MOVED_ORDER or NO_ORDER. Each ID is remembered for as long as a new one. An ID that already
+        identifies an order in this partition keeps that meaning.
         """
         younger = self.younger
         for cl_ord_id in cl_ord_ids:
@@ -277,7 +293,7 @@ class ClOrdIds:
                     younger.close_page()
 
     def _close_page(self, full: bool) -> None:
-        """Close a page of the younger generation, which becomes the older one when it is full."""
+        """Close a page of the younger generation. If that generation is `full`, make it the older one."""
         self.younger.close_page()
         if self._evicted.pages:
             self._evicted.pages.pop()
@@ -287,7 +303,7 @@ class ClOrdIds:
             self.younger = Generation(self.older.number + 1)
 
     def evict_older(self, kept: int) -> tuple[Generation, Generation]:
-        """Start a generation before the younger is full, and forget the older except for the latest `kept` IDs of both.
+        """Evict the older generation early, and start a new younger one. The latest `kept` IDs are not forgotten.
 
         Return the generations that are no longer needed, for the caller to free in steps.
         """
@@ -298,8 +314,9 @@ class ClOrdIds:
         return unneeded
 
     def _copy_latest(self, count: int) -> Generation:
-        """Return the younger generation, preceded by as many of the older one's latest IDs as make `count`."""
-        latest = Generation(self.younger.number + 1)  # a page's name must never get other content
+        """Return a new generation with the latest `count` IDs: the last ones of the older, then all of the younger."""
+        # Use a new number. It is part of each page's name, and a name must always stand for the same content.
+        latest = Generation(self.younger.number + 1)
         latest.positions.update(_last(self.older.positions.items(), count - len(self.younger.positions)))
         latest.positions.update(self.younger.positions)
         for position in latest.positions.values():
@@ -311,7 +328,7 @@ class ClOrdIds:
 
     @property
     def has_forgotten(self) -> bool:
-        """Whether any ClOrdID was evicted. The first ones are in generation 1."""
+        """Whether any ClOrdID has been evicted. That is so once generation 1, which has the first IDs, is gone."""
         return self.older.number > 1
 
     def position_of(self, cl_ord_id: str) -> int:
@@ -329,7 +346,7 @@ class ClOrdIds:
                 generation.amended[order_position] = totals
 
     def reopen(self, order_position: int) -> None:
-        """Prepare for a remembered terminal order to be live again, and to end with another terminal record."""
+        """Note that a remembered terminal order is about to be live again, and will get a new terminal record."""
         for generation in (self.younger, self.older):
             generation.amended.pop(order_position, None)
         if order_position in self.younger.terminal_records:
@@ -371,7 +388,10 @@ class ResolvedOrder(msgspec.Struct, frozen=True):
 
 
 def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | None) -> ResolvedOrder | None:
-    """Find a live or remembered order by position or, if that is None, by a current, earlier or parked ClOrdID."""
+    """Find a live or remembered order, by `order_position` if that is given, and otherwise by `cl_ord_id`.
+
+    The ClOrdID may be the order's current one, an earlier one, or that of a replace that waits for funds.
+    """
     if ids is None:
         return None
     if order_position is None:
@@ -394,7 +414,10 @@ def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | No
 
 
 def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> ResolvedOrder:
-    """Rebuild a terminal order from its last trade or amendment. If it was live then, it counts as canceled."""
+    """Rebuild a terminal order from the record of its last trade, bust or correction.
+
+    If that record shows the order as still live, its status is given as canceled.
+    """
     is_maker = record.maker.order_position == order_position
     half, status = record.maker if is_maker else record.taker, OrdStatus.FILLED
     if isinstance(record, TradeAmended):
@@ -403,7 +426,7 @@ def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> Re
 
 
 def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the remembered ClOrdIDs of orders in `symbol`, and those whose symbol is unknown, oldest first."""
+    """Return two lists of remembered ClOrdIDs, oldest first: those of orders in `symbol`, and those of no order."""
     orders, others = list[str](), list[str]()
     for cl_ord_id, position in (ids.older.positions | ids.younger.positions).items():
         target = resolve_order(ids, cl_ord_id, position)

@@ -7,7 +7,8 @@ the worst that its open orders can do, and there are two candidates:
     Only the buys fill, and the contract pays 0:    sum of (price + fee) x quantity
     Only the sells fill, and the contract pays M:   sum of (M - price + fee) x quantity, minus M x position
 
-The larger is the **requirement**. The collateral is always part of it, and the orders reserve only the rest.
+The larger sum is the **requirement**. It includes the collateral, which the ledger has locked already, so the orders
+reserve only the rest. What one order adds to the two sums is its **claim**.
 For example, with M = 1:
 
     Position   Open order          Requirement   Collateral   Reserved
@@ -39,7 +40,10 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Collateral:
-    """The part of Funds for instruments with `max_price`. Prices are in ticks, and amounts are exact."""
+    """Computes reservations and fills for Funds in collateralized contracts, which are those with a `max_price`.
+
+    Prices are in ticks, and amounts are exact.
+    """
 
     def __init__(
         self,
@@ -56,7 +60,10 @@ class Collateral:
         self._changed = changed
 
     def find_claim(self, participant: str, attributes: OrderAttributes, price: int | None, lots: int) -> Claim:
-        """Return what `lots` of an order can lose in each of the two cases. Without a price, assume the worst one."""
+        """Return what `lots` of an order can lose if the contract pays 0, and if it pays its `max_price`.
+
+        If `price` is None, assume the worst price for the order.
+        """
         instrument, is_buy = self._instruments[attributes.symbol], attributes.side is _BUY
         assert instrument.max_price is not None
         worst_price = instrument.max_price if is_buy else 0
@@ -69,11 +76,11 @@ class Collateral:
         return Claim(cost, cost - payout if cost > payout else 0)
 
     def find_claim_at_limit(self, order: Order, lots: int) -> Claim:
-        """Return the claim of `lots` of an accepted order at its limit or its price bound, if it has one."""
+        """Return the claim of `lots` of an accepted order, at its limit or price bound, or else at the worst price."""
         return self.find_claim(order.participant, order.attributes, order.price or None, lots)
 
     def find_need(self, participant: str, symbol: str, claim: Claim, replaced: Order | None = None) -> int:
-        """Return how much more a participant must reserve with this claim. The order `replaced` is not counted."""
+        """Return how much `claim` adds to what a participant must reserve. The order `replaced` is left out."""
         exposure, payout = self._find_exposure(participant, symbol), self._find_payout(participant, symbol)
         return exposure.find_reservation(payout, replaced, claim) - exposure.find_reservation(payout, replaced)
 
@@ -84,7 +91,7 @@ class Collateral:
         return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
 
     def is_affordable(self, order: Order, price: int | None, lots: int) -> bool:
-        """Return whether the unused budget covers `lots` of an incoming order at `price`, or at any if that is None."""
+        """Return whether the unused budget covers `lots` of an incoming order at `price` (None: at any price)."""
         participant, attributes = order.participant, order.attributes
         unused = self._credit[participant].budgets[self._instruments[attributes.symbol].quote_asset].unused
         claim = self.find_claim(participant, attributes, price, lots)
@@ -114,7 +121,7 @@ class Collateral:
         return BELOW_ALL_PRICES if is_buy else ABOVE_ALL_PRICES
 
     def reserve(self, order: Order, lots: int) -> None:
-        """Make a live order claim the present cost of `lots`, in place of what it has claimed."""
+        """Set a live order's claim to the current cost of `lots`, and update the participant's reservation."""
         participant, attributes = order.participant, order.attributes
         exposure = self._find_exposure(participant, attributes.symbol)
         self._credit[participant].exposures[attributes.symbol] = exposure
@@ -122,7 +129,7 @@ class Collateral:
         self.follow_position(participant, attributes.symbol)
 
     def follow_position(self, participant: str, symbol: str) -> None:
-        """Bring the reservation of a participant's orders in line with their claims and with its position."""
+        """Recompute what a participant's orders in a contract reserve, after their claims or its position changed."""
         credit = self._credit[participant]
         if (exposure := credit.exposures.get(symbol)) is None:
             return

@@ -1,12 +1,14 @@
 """Tracks session connections from sequenced records and decides when to cancel on disconnect.
 
-A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. Time is counted in
-base ticks of 100 ms, which clock ticks advance (architecture, rule 1). Timers restart with each epoch: gateways cannot
-send heartbeats while the partition is down, and a recovery must not cancel every session's orders.
+A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. The matcher may
+not read a clock (architecture, rule 1), so it counts time in base ticks of 100 ms, and each clock tick advances that
+count. All timers restart with each epoch. Gateways cannot send heartbeats while the partition is down, so a recovery
+would otherwise cancel every session's orders.
 
-Partitions interleave ticks and records differently, so one may cancel for a disconnect that a new logon has voided in
-another. The gateway detects this from `canceled_for` and makes the others follow, so the cancel runs exactly once in
-every partition or in none.
+Each partition interleaves clock ticks and other records differently. If a session logs on again just as its grace
+period ends, one partition may cancel its orders, while another sees the logon first and keeps them. The gateway detects
+this from `canceled_for`, and tells the other partitions to cancel too. The cancel thus runs exactly once in every
+partition, or in none.
 """
 
 from collections.abc import Sequence
@@ -24,7 +26,10 @@ from exchange.records.trading.order_entry import (
 from exchange.runtime.times import UtcNs
 
 MAX_TRACKED_CONNECTIONS = 16
-"""Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""
+"""How many of a session's connections are remembered, each with the log position at which it began.
+
+A DisconnectCompleted for an older connection cancels nothing.
+"""
 
 SessionKey = tuple[str, str]
 """Participant and session."""
@@ -42,8 +47,9 @@ class DueCancel(NamedTuple):
 class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
     """This partition's view of one session's connection.
 
-    `disconnected_at` is the tick count at the disconnect, or None while connected. `connections` holds (fencing token,
-    start position) for each connection since the last one whose orders were canceled.
+    `disconnected_at` is the tick count at the disconnect, or None while the session is connected. `canceled_for` is the
+    fencing token of the last connection for which cancel on disconnect has run. `connections` has the fencing token and
+    the start position of each later connection.
     """
 
     fencing_token: int = 0
@@ -82,7 +88,10 @@ class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
             self.disconnected_at = ticks
 
     def mark_canceled(self, fencing_token: int, good_till_cancel: bool) -> int | None:
-        """Mark connections up to `fencing_token` as canceled. Return the position to cancel below, or None for all."""
+        """Note that cancel on disconnect has run for the connections up to `fencing_token`.
+
+        Return the log position below which the session's orders must be canceled, or None for all its orders.
+        """
         before = None
         if fencing_token < self.evicted_token:
             before = 0
@@ -96,9 +105,10 @@ class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class GatewayState(msgspec.Struct, forbid_unknown_fields=True):
-    """A gateway's current instance, the tick count at its last heartbeat, and the instance before it.
+    """A gateway's current instance, the tick count at its last heartbeat, and its previous instance.
 
-    Instances are named by the gateway's clock, which may have been set back, so their order means nothing.
+    Each start of a gateway is a new instance, whose ID comes from the gateway's clock. That clock may have been set
+    back, so a higher ID does not prove a later start.
     """
 
     instance_id: int
@@ -115,7 +125,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
     sessions: dict[SessionKey, ConnectionState] = msgspec.field(default_factory=dict)
     tick_interval_ms: int = BASE_TICK_MS
     lost_at: UtcNs = 0
-    """The time at which an accepted loss last canceled the orders of all sessions, or 0."""
+    """When all orders were last canceled because the operator accepted a data loss, or 0."""
 
     def state_of(self, participant: str, session: str) -> ConnectionState:
         """Return a session's connection state, creating it if necessary."""
@@ -125,12 +135,16 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
         return connection
 
     def canceled_at(self, participant: str, session: str) -> UtcNs:
-        """Return when a disconnect or an accepted loss last canceled the session's orders, or 0 if none has."""
+        """Return when a disconnect or a data loss last canceled the session's orders, or 0 if none has."""
         connection = self.sessions.get((participant, session))
         return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
 
     def set_back(self, now: UtcNs) -> None:
-        """Date no cancel later than `now`, to which venue time was set back, or every resent order would be stale."""
+        """Move the time of any later cancel back to `now`, after venue time has been set back.
+
+        A resent order is stale if it was first sent before the last cancel. With a cancel in the future, every resent
+        order would be stale.
+        """
         self.lost_at = min(self.lost_at, now)
         for connection in self.sessions.values():
             connection.canceled_at = min(connection.canceled_at, now)
@@ -171,7 +185,10 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
     def complete(
         self, participant: str, session: str, completed: DisconnectCompleted, requested_at: UtcNs
     ) -> DueCancel | None:
-        """Apply a cancel on disconnect that is due, as of `requested_at`. Return None if it already ran here."""
+        """Return the cancel on disconnect that a gateway has requested, or None if it has already run here.
+
+        The time of the cancel is recorded as `requested_at`.
+        """
         connection = self.state_of(participant, session)
         if completed.fencing_token <= connection.canceled_for:
             return None

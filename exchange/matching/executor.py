@@ -46,15 +46,19 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import CancelReason, Requester
 
 SHORT_SEARCH = VISITS_PER_RECORD
-"""The orders or price levels that a search may visit while its participant's quota for searches is used up."""
+"""How many orders or price levels a search of the book may visit once the participant has used up its search quota."""
 
 MAX_SWEEP_LEVELS = 100
-"""The most price levels that are read to find the cost of a market order. A deeper one asks for all free funds."""
+"""The most price levels that are read to find the cost of a market order.
+
+For an order that reaches deeper, the matcher asks the ledger for all the participant's free funds.
+"""
 
 MAX_REFILLS = 100
-"""The number of iceberg refills in one input record after which orders trade with hidden quantity directly.
+"""The most iceberg refills that one input record may cause.
 
-Canceling the incoming order instead would penalize it for another member's small peak.
+After that, icebergs trade their hidden quantity directly. Canceling the incoming order instead would penalize it for
+another member's small peak.
 """
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
@@ -71,7 +75,7 @@ class Executor:
         self._self_trade_modes = market.self_trade_modes
         self._cause = -1
         self._refills = 0
-        """The refills that the input record at position `_cause` has caused."""
+        """The number of iceberg refills that the input record at position `_cause` has caused."""
 
     def execute(self, order: Order) -> None:
         """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
@@ -91,11 +95,11 @@ class Executor:
             self._match(instrument, order, limit)
         elif _can_join_auction(attributes):
             self._live.rest(instrument, order)
-        else:  # a triggered stop, because such an order is otherwise rejected
+        else:  # only a triggered stop gets here: an auction rejects a new IOC, FOK or MinQty order
             self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
 
     def enter_plain(self, instrument: TradedInstrument, order: Order, request: NewOrder) -> None:
-        """Accept and execute a new plain order. This is `write_accepted` and `execute`, but faster."""
+        """Accept and execute a new plain order. This is a fast path for `write_accepted` followed by `execute`."""
         attributes = order.attributes
         own, opposite = instrument.sides[attributes.side]
         has_conditions = opposite.icebergs or instrument.volatility_auction_s
@@ -121,16 +125,16 @@ class Executor:
     def find_sweep_cost(
         self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
     ) -> int | None:
-        """Return the exact cost of buying up to `lots` from the book now, or None if that takes too long a search."""
+        """Return the exact cost of buying up to `lots` from the book now, or None if it takes too many price levels."""
         max_levels = SHORT_SEARCH if self._must_search_briefly(participant) else MAX_SWEEP_LEVELS
         notional, visits = self._market.instruments[attributes.symbol].book.asks.find_notional(limit, lots, max_levels)
         self._charge_search(participant, visits)
         return None if notional is None else self._market.funds.find_cost(participant, attributes, 1, notional)
 
     def trade_in_auction(self, instrument: TradedInstrument, buy: Order, sell: Order, price: int, lots: int) -> None:
-        """Trade `lots` between two live orders, and move a completely filled one to the history.
+        """Trade `lots` between two live orders in an uncross. An order that is then filled moves to the history.
 
-        An iceberg is refilled without moving.
+        An iceberg gets a new peak, and keeps its place in the queue.
         """
         market = self._market
         fill = buy.level.side.fill(buy, price, lots)
@@ -142,7 +146,10 @@ class Executor:
             self._finish_fill(instrument, order, price, lots, fee, trade)
 
     def trade_with(self, order: Order, other: Order) -> None:
-        """Trade a live order with `other`, which a sandbox has filled already. No price moves and no stop triggers."""
+        """Fill a live order against `other`, the counterparty's order in a sandbox's scripted fill.
+
+        `other` must be marked as filled already. The trade does not change the last trade price, and triggers no stop.
+        """
         market, price, lots = self._market, other.price, other.attributes.quantity
         fill = order.level.side.fill(order, price, lots)
         instrument = market.instruments[order.attributes.symbol]
@@ -154,10 +161,10 @@ class Executor:
     def replace(
         self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool, keeps_priority: bool
     ) -> None:
-        """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
+        """Apply a valid cancel/replace: give a live order new attributes and the requester's ClOrdID.
 
-        `is_plain` allows a shortcut for a limit order without options in continuous trading. `keeps_priority` is the
-        result of `Order.keeps_priority`.
+        The new quantity must be at least the filled quantity. `is_plain` allows a shortcut for a limit order without
+        options in continuous trading. `keeps_priority` is the result of `Order.keeps_priority`.
         """
         instrument = self._market.instruments[attributes.symbol]
         ids, side = self._market.participants[order.participant], order.level.side
@@ -181,7 +188,8 @@ class Executor:
         enters_anew = not keeps_priority
         _, opposite = instrument.sides[attributes.side]
         if enters_anew and is_plain and not opposite.is_marketable(order.price):
-            # The order cannot trade. Resting it before the report saves `end_entry` from encoding that again.
+            # The order cannot trade, so rest it before its report is written. Otherwise `end_entry` would have to
+            # encode the report a second time, to add what the order displays.
             self._live.register(order)
             side.add(order)
             enters_anew = False
@@ -225,14 +233,18 @@ class Executor:
             self._live.rest(instrument, taker, traded)
 
     def _is_limited_by_funds(self, instrument: TradedInstrument, taker: Order) -> bool:
-        """Return whether a market order spends checked funds, which are then its only bound."""
+        """Return whether a market order must stop when its budget runs out: it spends cash, and is credit-checked."""
         spends_cash = taker.attributes.side is _BUY or instrument.max_price is not None
         return spends_cash and taker.participant in self._market.credit
 
     def _count_blocked_trade(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
-        """Tell monitoring if `taker` reaches a best price outside the band. Not every order can start an auction."""
+        """Count `taker` for monitoring if it reaches the best opposite price, and that price is outside the band.
+
+        Some orders cannot start a volatility auction, so even an instrument with such auctions can be blocked by its
+        band.
+        """
         best = opposite.best()
         if best is None or instrument.band.lowest <= best <= instrument.band.highest:
             return
@@ -242,9 +254,10 @@ class Executor:
     def _cancel_through_band(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
-        """Cancel the orders through the band that `taker` reaches without an auction.
+        """Cancel the resting orders through the band that `taker` reaches, unless it can start an auction with them.
 
-        They cannot trade, and would otherwise block the orders behind them.
+        A bid above the band, or an offer below it, can trade only in an auction. If it stayed, it would block the
+        orders behind it (docs/reference/rules.md, orders through the band).
         """
         market, now, attributes = self._market, self._tape.now, taker.attributes
         is_post_only = attributes.options is not None and attributes.options.post_only
@@ -261,7 +274,7 @@ class Executor:
             self._live.cancel(maker, CancelReason.THROUGH_BAND)
 
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool) -> bool:
-        """Cancel an order that has a minimum and cannot trade it at once. Return whether it was canceled."""
+        """Cancel a FOK or MinQty order that cannot trade its minimum at once. Return whether it was canceled."""
         lots = min(find_minimum(taker.attributes), taker.leaves)
         if not lots:
             return False
@@ -270,7 +283,9 @@ class Executor:
         max_visits = self._find_search_limit(taker.participant)
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         can_fill, visits = search_minimum(prevention, opposite, limit, lots, max_visits)
-        if can_fill:  # it has visited only orders that now end, and those have paid for that
+        # The search is not charged. The orders that it visited are about to be filled, and their quota was charged on
+        # entry.
+        if can_fill:
             return False
         self._charge_search(taker.participant, visits)
         was_cut_short = visits == max_visits == SHORT_SEARCH
@@ -280,11 +295,12 @@ class Executor:
         return True
 
     def _limit_to_funds(self, taker: Order, limit: int | None, lots: int) -> int | None:
-        """Return a limit in ticks, at most `limit`, within which a market order can pay for `lots`."""
+        """Return `limit`, tightened to a price in ticks at which the budget of a market order covers `lots`."""
         funds = self._market.funds
         if self._market.instruments[taker.attributes.symbol].max_price is not None:
             return funds.collateral.find_affordable_limit(taker, limit, lots)
-        # Self-trade prevention can make the order reach further than the levels suggest.
+        # With self-trade prevention, the order may skip its participant's own offers and pay higher prices. The cost of
+        # the best levels would then be too low an estimate.
         has_prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes) is not None
         cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
         unused = funds.find_budget(taker.participant, taker.attributes).unused
@@ -304,7 +320,10 @@ class Executor:
             self._market.quotas.charge(participant, Work.SEARCHES, visits // VISITS_PER_RECORD, self._tape.now)
 
     def _admit_refill(self, maker: Order) -> bool:
-        """Charge for a refill of an iceberg and return True, or return False if it must trade its hidden quantity."""
+        """Return whether an iceberg may be refilled, and charge its participant's quota if so.
+
+        An iceberg that may not be refilled trades its hidden quantity directly.
+        """
         if self._refills >= MAX_REFILLS:
             return False
         return self._market.quotas.admit(maker.participant, Work.REFILLS, REFILL_RECORDS, self._tape.now) is None
@@ -312,15 +331,17 @@ class Executor:
     def _match_singly(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool
     ) -> bool:
-        """Match one resting order at a time, with refills and self-trade prevention. Return False if it cancels.
+        """Match `taker` against one resting order at a time. Return False if `taker` has been canceled.
 
-        With `is_limited`, the order ends when its participant's budget is used up.
+        This slow path handles iceberg refills and self-trade prevention. With `is_limited`, it also cancels `taker`
+        when its participant's budget is used up.
         """
         if self._cause != self._tape.cause:
             self._cause, self._refills = self._tape.cause, 0
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         lowest, highest = 1, MAX_INT
-        if instrument.volatility_auction_s:  # the band as it is now, because under earlier rules each trade moves it
+        # Copy the band's limits. Without the rule `holds_band_during_stops`, each trade in the loop moves the band.
+        if instrument.volatility_auction_s:
             lowest, highest = instrument.band.lowest, instrument.band.highest
         while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
             if prevention is not None and prevention.covers(maker):
@@ -349,7 +370,10 @@ class Executor:
     def _interrupt_if_crossing(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool
     ) -> bool:
-        """Start a volatility auction if only the band has stopped the order. Return False if it is canceled instead."""
+        """Start a volatility auction if only the band keeps `taker` from trading further.
+
+        Return False if `taker` has been canceled instead.
+        """
         maker = opposite.first()
         if maker is None or not opposite.is_within(maker.price, limit):
             return True
@@ -360,7 +384,7 @@ class Executor:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
-        if prevention is not None:  # now, because the uncross prevents no self-trade
+        if prevention is not None:  # prevent self-trades now, because the uncross does not
             max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, prevention, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
@@ -378,7 +402,8 @@ class Executor:
         funds = self._market.funds
         if instrument.max_price is not None:
             return funds.collateral.is_affordable(taker, limit, taker.leaves)
-        # With a bound it would rest like a limit order. Without one, its funds are checked again at the uncross.
+        # An order with a price bound rests like a limit order, so all of it must be covered. An order without a bound
+        # needs only one lot now, because its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         return funds.count_affordable(taker, price, lots) == lots
 
@@ -429,13 +454,16 @@ class Executor:
         reference.last_trade_price = price
         if band.width_bps is not None:
             band.follow_trade(price)
-            if band.state is HELD:  # running the stops releases it, even if there are none
+            if band.state is HELD:  # `StopHandler.run` releases a held band, even if there are no stops
                 instrument.must_run_stops = True
 
     def _finish_fill(
         self, instrument: TradedInstrument, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes
     ) -> None:
-        """Pay for a fill that the book has given a live order. Move the order to the history if it is filled."""
+        """Update the position and the budget for a fill of a live order, and move a filled order to the history.
+
+        The book must have applied the fill to the order already.
+        """
         market = self._market
         if market.positions.since is not None:
             bought = lots if order.attributes.side is _BUY else -lots
@@ -450,9 +478,9 @@ class Executor:
 
 
 def _set_limit(order: Order, instrument: TradedInstrument) -> int | None:
-    """Give an order without a price its price bound, and return its limit in ticks. None means any price.
+    """Return an order's limit in ticks, or None for any price. An order without a price gets its price bound first.
 
-    A triggered stop and a replaced market order keep the bound at which they reserved credit.
+    A triggered stop or a replaced market order keeps its existing bound, because it has reserved funds at that price.
     """
     if not order.price:
         order.price = find_price_bound(order.attributes, instrument) or 0

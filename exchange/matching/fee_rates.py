@@ -21,11 +21,15 @@ class FeeRatesSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=Tr
 
 
 class FeeRates(msgspec.Struct):
-    """`overrides` has the maker's and the taker's rates by symbol, for each participant that has its own."""
+    """The participants' own fee rates, and the fractions of fees that are carried forward.
+
+    `overrides` has an entry for each participant with rates of its own: its maker rates and its taker rates, each by
+    symbol.
+    """
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
     carried: dict[tuple[str, str], int] = {}
-    """By participant and asset, the exact fees that fills have yet to report (exchange.matching.fees)."""
+    """The exact amount of fees that has accrued but is not charged yet, by participant and asset. See fees.py."""
 
     def state(self) -> FeeRatesSnapshot:
         """Return the state for a snapshot."""
@@ -55,7 +59,7 @@ class FeeRates(msgspec.Struct):
         )
 
     def find_highest(self, participant: str, instrument: TradedInstrument) -> int:
-        """Return the rate for which an order reserves funds: the higher of the two, or 0 if both are rebates."""
+        """Return the fee rate at which an order reserves funds: the higher of the maker and taker rate, at least 0."""
         maker, taker = self.find(participant, instrument)
         highest = maker if maker > taker else taker
         return highest if highest > 0 else 0

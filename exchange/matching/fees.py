@@ -9,9 +9,12 @@ the **carried** sum: the exact fees of its fills, minus the fees that they have 
          1.96          2      0.92
          1.96          2      0.88
 
-No order has reserved a carried unit. It is charged only from funds that are certain to be there, and otherwise stays in
-the sum. The sum is negative after rebates, or after a bust of fills whose fractions a later one has paid. Its units are
-then paid back, but only from the fees of the same trade, so that they never lower the venue's fee account.
+When the carried sum reaches a whole unit, that unit is added to the fee of a fill. But the order has not reserved funds
+for it. So the unit is charged only if the participant is certain to have the funds, and otherwise stays in the sum.
+
+The sum can become negative: through rebates, or through the bust of a fill whose fraction a later fill has paid. The
+venue then owes the participant, and pays whole units back at later fills. It pays them only out of the fees of the same
+trade, so that no trade lowers the venue's fee account.
 """
 
 from msgspec import structs
@@ -62,7 +65,7 @@ def charge_fees(
 
 
 def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[TradeHalf, TradeHalf]) -> None:
-    """Make the carried sums follow a bust or correction. `old_halves` have the fees that the ledger now refunds."""
+    """Adjust the carried sums for a bust or correction. `old_halves` have the fees that the ledger will refund."""
     if not market.rules.carries_all_fee_fractions:
         return
     for old, new in zip(old_halves, (amended.maker, amended.taker), strict=True):
@@ -76,9 +79,10 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
 
 
 def find_overdue_fees(market: Market, participant: str, instrument: TradedInstrument) -> int:
-    """Return the exact amount that a checked participant's next buy must cover beyond its own cost.
+    """Return the exact carried fees that a credit-checked participant's next buy must cover on top of its own cost.
 
-    That is the whole carried units beyond the first. A buyer that never leaves a unit unused would otherwise not pay.
+    These are all whole units of the carried sum except the first. Without this, a buyer that always spends its whole
+    budget would never pay them.
     """
     carried = market.fees.carried.get((participant, instrument.quote_asset), 0)
     unit = EXACT_UNITS[instrument.quote_scale]
@@ -86,7 +90,7 @@ def find_overdue_fees(market: Market, participant: str, instrument: TradedInstru
 
 
 def _state_rate(instrument: TradedInstrument, rate: int) -> int | SymmetricRate:
-    """Return a rate as a Fee states it."""
+    """Return a rate in the form that a Fee holds: a plain number, or a SymmetricRate if the fees are symmetric."""
     if not instrument.has_symmetric_fees:
         return rate
     assert instrument.max_price is not None
@@ -101,9 +105,10 @@ def _find_unreported(fee: Fee, price: int, lots: int, units: Units) -> int:
 def _collect(
     market: Market, instrument: TradedInstrument, order: Order, other: Order, rate: int, price: int, lots: int
 ) -> tuple[Fee, int]:
-    """Return the fee of an order's fill, and the carried sum after it.
+    """Return the fee of an order's fill, and the participant's carried sum after it.
 
-    The fee's fraction is added to the sum, and the fee gets the whole units of the sum that the fill can pay.
+    The exact fee is rounded towards zero, and the fraction is added to the carried sum. Whole units of the sum are then
+    moved into the fee, as far as the participant has spare funds.
     """
     asset, scale, stated_rate = instrument.quote_asset, instrument.quote_scale, _state_rate(instrument, rate)
     key, unit = (order.participant, asset), EXACT_UNITS[scale]
@@ -128,7 +133,10 @@ def _collect(
 
 
 def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> Fee:
-    """Return a fee or rebate less the whole units of a negative carried sum, as far as the trade's fees cover them."""
+    """Return `fee`, lowered by the whole units that the venue owes if the participant's carried sum is negative.
+
+    The amount paid back is at most what the venue earns from the two fees of this trade.
+    """
     key = order.participant, fee.asset
     carried = market.fees.carried[key]
     if carried >= 0:
@@ -145,7 +153,10 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
 
 
 def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> int:
-    """Return the unused budget once a checked buyer has paid `cost` for `lots`, minus what its order still needs."""
+    """Return the budget that a credit-checked buyer can spare for carried fees, after it pays `cost` for `lots`.
+
+    What the rest of its order still needs is not spare.
+    """
     funds, attributes = market.funds, order.attributes
     spare = funds.find_budget(order.participant, attributes).unused - cost
     if reservation := funds.find_reservation(order):
@@ -155,31 +166,39 @@ def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> in
     if attributes.order_type != MARKET:
         return spare - funds.find_cost(order.participant, attributes, order.price, order.leaves)
     if order.cum_qty < find_minimum(attributes):
-        return 0  # the budget was found to cover the minimum, with nothing to spare for certain
+        return 0  # the order may need the whole budget to reach its FOK or MinQty minimum
     offers = market.instruments[attributes.symbol].book.asks
     notional, _ = offers.find_notional(order.price or None, order.leaves, VISITS_PER_RECORD)
     rest = 0 if notional is None else funds.find_cost(order.participant, attributes, 1, notional)
-    # An order that cannot be filled anyway keeps nothing back, or an oversized one would never pay.
+    # If the budget cannot fill the rest of the order anyway, set nothing aside for it. Otherwise a buyer could avoid
+    # its carried fees by always sending oversized orders.
     return spare - rest if rest <= spare else spare
 
 
 def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: int) -> int:
-    """Return what neither collateral nor any order will need after a fill in a collateralized contract."""
+    """Return the budget that a participant can spare for carried fees after a fill in a collateralized contract.
+
+    What its collateral and its orders will need is not spare.
+    """
     collateral, attributes = market.funds.collateral, order.attributes
     is_live = order.position in market.participants[order.participant].live_positions
     if is_live or attributes.order_type != MARKET:
         rest = collateral.find_claim_at_limit(order, order.leaves)
         return collateral.find_spare(order, price, lots, fee, rest)
     if order.leaves and order.cum_qty < find_minimum(attributes):
-        return 0  # the budget was found to cover the minimum, with nothing to spare for certain
+        return 0  # the order may need the whole budget to reach its FOK or MinQty minimum
     rest = collateral.find_claim(order.participant, attributes, price, order.leaves)
     spare = collateral.find_spare(order, price, lots, fee, rest)
-    # An order that cannot be filled even at this price keeps nothing back, or an oversized one would never pay.
+    # If the budget cannot fill the rest of the order even at this price, set nothing aside for it. Otherwise a
+    # participant could avoid its carried fees by always sending oversized orders.
     return spare if spare >= 0 else collateral.find_spare(order, price, lots, fee, NO_CLAIM)
 
 
 def _carry_only_zero_fee(market: Market, order: Order, rate: int, price: int, lots: int, is_live: bool) -> Fee | None:
-    """Carry only a fee that has been rounded to 0, and charge at most one unit of the sum. Old logs need this rule."""
+    """Return the fee of a fill under the rules before `carries_all_fee_fractions`, which old logs need.
+
+    Only a fee that is rounded to 0 is carried forward, and a fill is charged at most one unit of the carried sum.
+    """
     if not rate:
         return None
     instrument = market.instruments[order.attributes.symbol]

@@ -1,4 +1,4 @@
-"""What checked participants' orders reserve and spend (docs/reference/rules.md, credit checks)."""
+"""What the orders of credit-checked participants reserve and spend (docs/reference/rules.md, credit checks)."""
 
 from collections.abc import Mapping
 
@@ -18,20 +18,21 @@ _BUY = Side.BUY  # looking up an enum member is slow
 class Funds:
     """The budgets of a partition's credit-checked participants.
 
-    An order in a collateralized contract has no cost or reservation of its own. For those, use `collateral`.
+    In a collateralized contract, a participant's orders reserve funds together, so `find_cost` and `find_reservation`
+    do not apply. Use `collateral` for such orders.
     """
 
     def __init__(self, instruments: Mapping[str, TradedInstrument], fees: FeeRates, positions: Positions) -> None:
         self._instruments = instruments
         self._fees = fees
         self.credit: dict[str, Credit] = {}
-        """By participant."""
+        """The state of each credit-checked participant, by name."""
         self.changed: dict[tuple[str, str], None] = {}
-        """The participant and asset of each reservation that has changed since the ledger last received it."""
+        """The budgets, as (participant, asset), whose changed reservations have yet to be reported to the ledger."""
         self.collateral = Collateral(instruments, fees, positions, self.credit, self.changed)
 
     def find_budget(self, participant: str, attributes: OrderAttributes) -> Budget:
-        """Return the budget from which a checked participant's order spends."""
+        """Return the budget from which a credit-checked participant's order spends."""
         asset = find_spent_asset(self._instruments[attributes.symbol], attributes.side)
         return self.credit[participant].budgets[asset]
 
@@ -42,20 +43,20 @@ class Funds:
         return lots * find_lot_cost(instrument, attributes.side, price, rate)
 
     def count_affordable(self, order: Order, price: int, wanted: int) -> int:
-        """Return how many of `wanted` lots a checked participant's unused budget covers at `price` ticks."""
+        """Return how many of `wanted` lots a credit-checked participant's unused budget covers at `price` ticks."""
         if self._instruments[order.attributes.symbol].max_price is not None:
             return self.collateral.count_affordable(order, price, wanted)
         unused = self.find_budget(order.participant, order.attributes).unused
         return min(wanted, max(0, unused) // self.find_cost(order.participant, order.attributes, price, 1))
 
     def find_reservation(self, order: Order) -> int:
-        """Return what a checked participant's live order reserves."""
+        """Return what a credit-checked participant's live order reserves."""
         return self.credit[order.participant].reservations.get(order.position, 0)
 
     def reserve(self, order: Order, lots: int) -> None:
-        """Make a checked participant's order reserve the present cost of `lots`, in place of what it has reserved.
+        """Set the reservation of a credit-checked participant's order to the current cost of `lots`.
 
-        For a change of quantity, call LiveOrders.set_open_quantity, which also changes the order.
+        To change an order's quantity, call `LiveOrders.set_open_quantity` instead, which also updates the order.
         """
         credit, attributes, price = self.credit[order.participant], order.attributes, order.price
         instrument = self._instruments[attributes.symbol]
@@ -75,9 +76,9 @@ class Funds:
         budget.reserved += cost
 
     def reprice(self, order: Order, estimate: int | None = None) -> None:
-        """Reserve a checked participant's live order again, at the present fee rates.
+        """Recompute the reservation of a credit-checked participant's live order, at the current fee rates.
 
-        A buy without a limit is reserved at `estimate` ticks, or else at a new estimate.
+        A buy without a limit reserves at the price `estimate`, in ticks. If that is None, its price is estimated again.
         """
         estimates = self.credit[order.participant].estimates
         estimates.pop(order.position, None)
@@ -86,11 +87,11 @@ class Funds:
         self.reserve(order, order.leaves)
 
     def find_increase(self, order: Order, price: int) -> int:
-        """Return how much more than its reservation a checked participant's live order would cost at `price` ticks."""
+        """Return by how much a live order's cost at `price` ticks exceeds what it has reserved."""
         return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
 
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
-        """Deduct a checked participant's fill and a buyer's fee, after the fill has changed its position.
+        """Deduct a fill and a buyer's fee from a credit-checked participant's budget. Update its position first.
 
         Rebates and the proceeds of a sale are not added to the budget: the ledger must book and grant them first. The
         exception is the proceeds of a collateralized contract, which can be spent at once.
@@ -110,7 +111,8 @@ class Funds:
 
 def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
     """Return the likely price in ticks of a market buy that waits for a trigger or an auction, or 0 if unknown."""
-    if attributes.options is not None and attributes.options.stop_price:  # a trigger must not raise the reservation
+    # A stop keeps its stop price as the estimate, so that triggering it does not raise its reservation.
+    if attributes.options is not None and attributes.options.stop_price:
         return attributes.options.stop_price
     if instrument.auction is not None and instrument.auction.indicated is not None:
         return instrument.auction.indicated.price

@@ -1,17 +1,20 @@
 """Forgets the ClOrdIDs of orders that ended days ago (decision 249).
 
-`remembered_orders` bounds the history of one participant. Hundreds of participants that each fill that bound, however
-slowly, need more memory than a host has. So age bounds the history too, and memory follows the orders of recent days.
+`remembered_orders` bounds the history of one participant. But if hundreds of participants each reach that bound,
+however slowly, they need more memory than a host has. So IDs also expire by age, and memory use depends only on the
+orders of recent days.
 
-No ClOrdID has a time, because that would cost something for each order. But all IDs of a participant's older generation
-precede the start of its younger one. Clock ticks note the day on which they first see each younger generation. If it is
-still the younger one after `remembered_order_days` further whole days, the older one is evicted.
+A ClOrdID has no timestamp, because storing one would slow down every order. Whole generations age instead (see
+ClOrdIds). At a clock tick, the matcher notes the day on which it first sees a participant's younger generation. All IDs
+of the older generation were added by that day. If the same generation is still the younger one after
+`remembered_order_days` further whole days, the older one is evicted.
 
-Days are counted, and not calculated from dates. An outage, a step of the clock or a scheduled holiday gives a member no
-chance to ask about an order, so it must not use up the time for that. Any step to a later date counts as one day.
+The matcher counts the days on which it runs, and does not subtract dates. During an outage, a clock step or a scheduled
+holiday, a member cannot ask about its orders, so that time must not count. Any step to a later date counts as one day.
 
-A participant's latest IDs are kept at any age, and the order of the history says which these are. The move of an
-instrument breaks that order, because it appends IDs of any age. So aging pauses until enough new IDs follow them.
+A participant's latest IDs are kept at any age. These are normally the last entries of its history. But when an
+instrument moves here, its IDs are appended to the history, however old they are. Aging then pauses for that participant
+until enough new IDs follow them.
 """
 
 from collections import deque
@@ -26,32 +29,41 @@ REMEMBERED_ORDER_DAYS = 4
 """The default of the limit `remembered_order_days`. It covers a long weekend of a venue that has no schedule."""
 
 AGELESS_IDS = 1_000
-"""The latest ClOrdIDs of a participant, which are kept at any age. A client that returns late asks about these."""
+"""How many of a participant's latest ClOrdIDs are kept at any age. A client asks about them after a long absence."""
 
 _PARTICIPANTS_PER_TICK = 8
 _FREED_IDS_PER_TICK = 4_096
 
 
 class AgingState(msgspec.Struct, forbid_unknown_fields=True):
-    """`day` counts the trading days since the limit was first set, and `date` is the latest of them, as YYYYMMDD."""
+    """The state of IdAging that snapshots store.
+
+    `day` is the number of trading days since the limit was first set. `date` is the current trading day, as YYYYMMDD.
+    """
 
     limit_days: int
     day: int = 0
     date: int = 0
     first_seen: dict[str, tuple[int, int]] = {}
-    """The number of the younger generation and its first `day`, for each participant that has IDs to forget."""
+    """By participant: the number of its younger generation, and the `day` on which that was first seen.
+
+    A participant with too few IDs to forget any has no entry.
+    """
     paused: dict[str, tuple[int, int]] = {}
-    """The number and the size of the younger generation after a move, for each participant whose aging pauses."""
+    """By participant whose aging is paused: the number and the size of its younger generation just after the move."""
 
 
 class IdAging:
-    """Applies `remembered_order_days`. `state` is None until that is set, as in the logs of releases before 1.3."""
+    """Applies the limit `remembered_order_days`.
+
+    `state` is None until that limit is set. The logs of releases before 1.3 never set it.
+    """
 
     def __init__(self, participants: Mapping[str, ClOrdIds]) -> None:
         self.state: AgingState | None = None
         self._participants = participants
         self._evicted: deque[Generation] = deque()
-        """Memory that is freed in steps. It changes no output, so snapshots omit it."""
+        """The evicted generations, which are freed a little at each tick. They affect no output or snapshot."""
 
     def set_limit(self, days: int) -> None:
         """Set the number of whole trading days for which a ClOrdID is kept."""
@@ -59,13 +71,16 @@ class IdAging:
         self.state.limit_days = days
 
     def pause(self, participant: str) -> None:
-        """Stop aging the IDs of a participant that has just adopted some from another partition."""
+        """Pause aging for a participant whose history has just received ClOrdIDs from another partition."""
         if self.state is not None:
             younger = self._participants[participant].younger
             self.state.paused[participant] = younger.number, len(younger.positions)
 
     def on_tick(self, tick: int, date: int, remembered_orders: int) -> None:
-        """Examine the next few participants. Call this only while the schedule is open, with the trading day's date."""
+        """Evict the expired IDs of the next few participants, in round-robin order.
+
+        `date` is the trading day, as YYYYMMDD. Do not call this while the schedule has closed the market.
+        """
         state, participants = self.state, self._participants.items()
         if state is None or not participants:
             return
@@ -100,7 +115,7 @@ class IdAging:
 
 
 def _count_since(ids: ClOrdIds, number: int, size: int) -> int:
-    """Return how many of the remembered IDs were added after generation `number` had `size` of them."""
+    """Return how many of the remembered IDs were added since the moment when generation `number` held `size` IDs."""
     return sum(
         len(generation.positions) - (size if generation.number == number else 0)
         for generation in (ids.older, ids.younger)

@@ -26,7 +26,10 @@ NO_RATES = 0, 0
 
 
 class AuctionPrice(NamedTuple):
-    """A price in ticks, with the lots that trade there and the lots left over: positive to buy, negative to sell."""
+    """The outcome of an uncross: the price in ticks, the lots that trade there, and the lots left over.
+
+    `surplus` is positive if buys are left over, and negative if sells are.
+    """
 
     price: int
     volume: int
@@ -40,7 +43,7 @@ class Starter(msgspec.Struct, array_like=True, gc=False):
     position: int
     date: int
     met_own_order: bool
-    """Whether the order that it met was the same participant's."""
+    """Whether the incoming and the resting order that led to the auction belong to the same participant."""
     was_replaced: bool = False
 
 
@@ -51,7 +54,7 @@ class Auction(msgspec.Struct, gc=False):
     indicated: AuctionPrice | None = None
     starter: Starter | None = None
     next_phase: TradingPhase | None = None
-    """The phase that follows if the auction has been extended, and otherwise None."""
+    """The phase to enter when the auction's extension ends, or None if the auction has not been extended."""
 
     @property
     def is_extended(self) -> bool:
@@ -100,7 +103,7 @@ class TradedInstrument:
     ) -> None:
         self.symbol = symbol
         self.rules = rules
-        """Those of the market."""
+        """The same rules as `Market.rules`."""
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.quote_scale = DEFAULT_QUOTE_SCALE
         self.fee_rates = NO_RATES
@@ -108,39 +111,51 @@ class TradedInstrument:
         self.has_symmetric_fees = False
         self.units = units
         self.max_order_qty = max_order_qty
-        """In lots."""
+        """The largest quantity of an order (`largest_order`), in lots."""
         self.lot_quantity = find_lot_quantity(units)
         """One lot, as an exact quantity."""
         self.tick_value = find_tick_value(units)
         """What one lot costs at a price of one tick, as an exact amount."""
         self.max_position: int | None = None
-        """In lots."""
+        """The largest long or short position of a participant, in lots. None if there is no limit."""
         self.max_price: int | None = None
-        """In ticks. None unless this is a collateralized contract."""
+        """The most that a collateralized contract can pay, in ticks. None for any other instrument."""
         self.terms = NO_TERMS
         self.open_interest: str | None = None
-        """As last published, in decimal text. None if it is not known, or if this is no contract."""
+        """The last published open interest, as decimal text. None if it is unknown, or if this is not a contract."""
         self.has_ended = False
-        """Whether the terms forbid trading. The instrument then has no orders, and is closed or halted."""
+        """Whether trading in the contract has ended, because of its closing time or an announced result.
+
+        The instrument then has no orders, and is closed or halted.
+        """
         self.reference = ReferencePrice()
         self.band = PriceBand(symbol, self.reference, price_band, rules)
         self.protection: int | None = None
-        """The distance of price protection, in ticks."""
+        """How far a market or stop order may trade from its starting price, in ticks (`price_protection`)."""
         self.protection_bps: int | None = None
-        """Or that distance in basis points: of `max_price` if there is one, and else of the order's starting price."""
+        """The distance of price protection in basis points, if it is given as a percentage.
+
+        It is a share of `max_price` if the instrument has one, and otherwise of the order's starting price.
+        """
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
-        """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
+        """The participants that may not start a volatility auction, each with the day of its bar as YYYYMMDD."""
         self.min_notional: tuple[int, int] | None = None
-        """In the quote asset, as (mantissa, decimals)."""
+        """The smallest allowed value of an order, in the quote asset, as (mantissa, decimals)."""
         self.waiting = WaitingOrders()
         self.must_run_stops = False
-        """False only if no stop has yet to execute, and the band is not held for any. Derived, for speed."""
+        """Whether `StopHandler.run` may have work to do: a stop has yet to execute, or the band is held.
+
+        The flag only saves time. It may be True when there is no work, but never False when there is.
+        """
         self.phase = TradingPhase.CONTINUOUS
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
         self.has_auction_orders = False
-        """False only if the book holds no market, at-the-opening or at-the-close order. Derived, for speed."""
+        """Whether the book may hold a market, at-the-opening or at-the-close order, which an uncross must cancel.
+
+        The flag only saves a scan of the book. It may be True when there is no such order.
+        """
         self.book = book = Book()
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
@@ -156,7 +171,10 @@ class TradedInstrument:
         return chain(self.book.orders(), self.waiting.orders())
 
     def apply_listing(self, listing: Instrument, position: int) -> None:
-        """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
+        """Apply the settings of a listing that was sequenced at `position`.
+
+        If the tick size or lot size changes, the caller must first empty the book and call `clear_prices`.
+        """
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.lot_quantity, self.tick_value = find_lot_quantity(self.units), find_tick_value(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
@@ -180,7 +198,7 @@ class TradedInstrument:
         self.book.bids.is_changed = True  # the band affects the indicative price
 
     def enter_phase(self, phase: TradingPhase, end: UtcNs | None = None) -> None:
-        """Change the trading phase, but no order. `end` is the time limit of an auction."""
+        """Change the trading phase, without touching any order. `end` is the time limit of an auction."""
         self.phase = phase
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
@@ -189,14 +207,17 @@ class TradedInstrument:
         self.band.update()
 
     def follow_uncross(self, price: int, position: int) -> None:
-        """Make an auction price the reference price. It confirms the operator's price, however far from that it is."""
+        """Make an auction price the reference price. Any auction price confirms the operator's `reference_price`."""
         self.reference.last_trade_price = price
         if self.reference.confirmation is AWAITED:
             self.reference.confirm(position)
         self.band.follow_uncross(price)
 
     def restate_last_trade(self, cause: int, price: int | None) -> None:
-        """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
+        """Reset the last trade price and the band after a bust or correction.
+
+        `cause` and `price` are those of the last trade that is not busted. `price` is None if there is no such trade.
+        """
         self.reference.restate_last_trade(cause, price)
         self.band.restate_last_trade(cause, price)
         self.book.bids.is_changed = True  # the last trade price affects the indicative price
@@ -220,9 +241,10 @@ def find_tick_value(units: Units) -> int:
 
 
 def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
-    """Return the bound in ticks of a market or stop order that enters now, or None if it has none.
+    """Return the price bound in ticks of a market or stop order that enters now, or None if it has none.
 
-    A triggered stop gets no new bound. It keeps the one, if any, at which it has reserved credit.
+    For a triggered stop, return None. It keeps any bound that it got on entry, because it has reserved funds at that
+    price.
     """
     side, options = attributes.side, attributes.options
     if options is not None and options.stop_price:
@@ -230,8 +252,8 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
     meets_book = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
     _, opposite = instrument.sides[side]
     start = opposite.best() if meets_book else None
-    # The best price may be that of a lone, absurd order. One small trade can move the reference price. So the one that
-    # is better for the order counts, and neither alone can loosen the bound.
+    # Neither price is safe alone: the best price may come from a single absurd order, and one small trade can move the
+    # reference price. So measure from whichever is better for the order, which gives the tighter bound.
     if instrument.protection_bps is not None and (reference := _find_reference(instrument)):
         start = (min if side is Side.BUY else max)(start or reference, reference)
     return _protect(start, side, instrument)
@@ -245,7 +267,7 @@ def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument)
 
 
 def _find_reference(instrument: TradedInstrument) -> int:
-    """Return the reference price in ticks, or else the middle of a contract's prices, or else 0."""
+    """Return the reference price in ticks. Without one, return half of a contract's `max_price`, or else 0."""
     return instrument.reference.price or (instrument.max_price or 0) // 2
 
 

@@ -1,15 +1,16 @@
-"""What is true of a matcher's state between any two records, under the rules of every release (decision 272).
+"""The invariants of a matcher: what holds between any two records, under the rules of every release (decision 272).
 
-Both replicas and the audit run the same code, so they agree on its bugs. These statements catch a bug by the state that
-it leaves. The audit and the simulator check them at checkpoints. A running matcher never does.
+Both replicas and the audit run the same code, so comparing them cannot reveal a bug in that code. The invariants catch
+such a bug by the wrong state that it leaves. The audit and the simulator check them at checkpoints. A running matcher
+never does.
 
-Some likely statements are missing, because a legal state breaks them:
+Some statements look like invariants but are not, because a legal state breaks them:
 
 - An order may exceed a limit or lie outside the band, because a limit can be lowered and the band moves.
-- Orders may reserve more than their budget, from a bust, a higher fee or a revocation until the ledger has answered.
-- A book may be crossed in an auction, and in a halt or a close that has interrupted one.
+- Orders may reserve more than their budget after a bust, a fee increase or a revocation, until the ledger answers.
+- A book may be crossed in an auction, and in a halt or a close that has interrupted an auction.
 - The last trade price may have reached an untriggered stop, after a bust or a correction.
-- Positions need not add up to zero, while an instrument moves or in a sandbox.
+- Positions need not add up to zero while an instrument moves, or in a sandbox.
 """
 
 from collections.abc import Iterator
@@ -152,7 +153,7 @@ def _find_stranded_orders(market: Market) -> Iterator[str]:
 
 
 def _find_wrong_reservations(market: Market) -> Iterator[str]:
-    """Reserve every order again in empty budgets, as a restore does, and compare."""
+    """Recompute all reservations from the live orders, as a restore does, and yield those that differ."""
     funds = Funds(market.instruments, market.fees, market.positions)
     for participant, credit in market.credit.items():
         ids = market.participants[participant]

@@ -1,4 +1,4 @@
-"""The `[limits]` keys of the matcher, which receives them as records and never as config (architecture, rule 1)."""
+"""The matcher's `[limits]` keys. It receives them as records, and never reads the config (architecture, rule 1)."""
 
 from dataclasses import dataclass
 
@@ -14,9 +14,9 @@ class MatcherLimits:
     remembered_orders: int = REMEMBERED_ORDERS
     """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
     remembered_order_days: int = REMEMBERED_ORDER_DAYS
-    """Trading days after which those ClOrdIDs may be forgotten, except for a participant's latest ones."""
+    """Trading days after which a used ClOrdID may be forgotten. A participant's latest ones are kept at any age."""
     remembered_trades: int = REMEMBERED_TRADES
-    """Number of latest trades that can be busted or corrected, per symbol partition. The ledger gets it too."""
+    """Number of latest trades that can be busted or corrected, per symbol partition. The ledger has the same limit."""
     max_open_orders: int = 2_000
     """Maximum open orders per symbol partition, for a participant that has no `max_open_orders` of its own."""
     records_per_s: int = 5_000

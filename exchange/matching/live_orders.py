@@ -1,9 +1,14 @@
-"""The orders that are live: how they become so, how their open quantity changes, and how they end.
+"""The life cycle of live orders: how they become live, how their open quantity changes, and how they end.
 
-A live order is in three places: in a queue of its instrument, in its participant's ClOrdIDs, and, if the participant
-is credit-checked, in a reservation of its budget. LiveOrders changes them together, so that the code that matches
-orders never deals with reservations. An incoming order is in none of them until it rests. In an instrument whose
-open lots are counted, that count changes with the reservation.
+A live order is recorded in up to four places:
+
+- A queue of its instrument, in the book or outside it.
+- Its participant's ClOrdIDs.
+- A reservation of its participant's budget, if the participant is credit-checked.
+- The instrument's OpenLots, if these are being counted.
+
+LiveOrders updates them together, so that the code that matches orders never deals with reservations. An incoming order
+is in none of these places until it rests.
 """
 
 from collections.abc import Sequence
@@ -29,10 +34,11 @@ class LiveOrders:
         self._tape = tape
 
     def set_open_quantity(self, order: Order, lots: int) -> None:
-        """Leave `lots` of a live order open, and reserve funds for exactly these.
+        """Set a live order's open quantity to `lots`, and reserve funds for exactly that quantity.
 
-        An order that is reduced keeps its time priority. With 0 it leaves its queue, and keeps `leaves` for its report.
-        If it has `lots` open already, because it is new or the book has just filled it, only the reservation changes.
+        An order that is reduced keeps its time priority. If `lots` is 0, the order is removed from its queue, but its
+        `leaves` stays unchanged for its report. If `leaves` equals `lots` already, because the order is new or the book
+        has just filled it, only the reservation changes.
         """
         if not lots and order.leaves:
             order.level.side.remove(order)
@@ -50,25 +56,25 @@ class LiveOrders:
         if market.is_large:
             market.share_values(order)
         if market.credit or order.attributes.symbol in market.open_lots:
-            self.set_open_quantity(order, order.leaves)  # which reserves them
+            self.set_open_quantity(order, order.leaves)  # reserves its funds and counts its open lots
         if order.attributes.options is not None:
             market.track_expiry(order)
 
     def take_out(self, order: Order) -> None:
-        """Make a live order an incoming one again, without a report."""
+        """Remove a live order from its queue and free its funds, so that it can be matched again. Write no report."""
         self.set_open_quantity(order, 0)
         self._market.participants[order.participant].remove_live(order)
 
     def rest(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
-        """Make an incoming order live, `place` it and end its event."""
+        """Make an incoming order live, add it to its queue, and end its event on the tape."""
         self.register(order)
         self.place(instrument, order, traded)
         self._tape.end_entry(order)
 
     def place(self, instrument: TradedInstrument, order: Order, traded: int = 0) -> None:
-        """Add a live order that is in no queue to the back of the one that its attributes and the phase select.
+        """Append a live order to the queue that fits its attributes and the phase. It must not be in a queue yet.
 
-        `traded` is the lots that it has just traded on entry, which count against an iceberg's peak.
+        `traded` is the number of lots that it has just traded on entry. These use up part of an iceberg's peak.
         """
         attributes = order.attributes
         if attributes.options is not None and attributes.options.is_scripted:
@@ -94,7 +100,7 @@ class LiveOrders:
         queue.append(order)
 
     def park(self, order: Order) -> None:
-        """Make a new order live without a report, a reservation or a place in the book."""
+        """Hold a new order that waits for funds. It is live, but has no report, reservation or place in the book."""
         order.set_overrides(b"", OrdStatus.PENDING_NEW)
         self._market.participants[order.participant].add_live(order)
         self._market.instruments[order.attributes.symbol].waiting.parked.append(order)
@@ -105,7 +111,10 @@ class LiveOrders:
         self._market.participants[order.participant].remove_live(order)
 
     def revise(self, order: Order, attributes: OrderAttributes, returned: int = 0) -> None:
-        """Give a scripted order new attributes, and `returned` lots of busted fills. A filled one is live again."""
+        """Give a sandbox's scripted order new attributes, and add `returned` busted lots to its open quantity.
+
+        An order that was filled becomes live again.
+        """
         ids, leaves = self._market.participants[order.participant], attributes.quantity - order.cum_qty + returned
         if order.position in ids.live_positions:
             self.take_out(order)
@@ -127,12 +136,15 @@ class LiveOrders:
         self._end(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
     def reduce(self, order: Order, lots: int) -> None:
-        """Take `lots`, which must be less than its leaves, from a live order's total. The caller must report that."""
+        """Lower a live order's total quantity by `lots`, which must be less than its leaves. Write no report."""
         order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
         self.set_open_quantity(order, order.leaves - lots)
 
     def cap(self, order: Order, excess: int) -> bool:
-        """Take the lots beyond `max_notional` from a live order outside the book. Return False if that cancels it."""
+        """Reduce a live order outside the book by `excess`, the lots by which it exceeds `max_notional`.
+
+        If nothing would be left, cancel the order and return False.
+        """
         if excess == order.leaves:
             self.cancel(order, CancelReason.NOTIONAL_TOO_LARGE, ends_event=True)
             return False
@@ -175,7 +187,10 @@ class LiveOrders:
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
 
     def _stop_waiting(self, order: Order) -> None:
-        """End any wait for funds of an order that ends. A new one is acknowledged, so that its reports are as usual."""
+        """Stop an order's wait for funds, because the order is about to be canceled or to expire.
+
+        A parked new order has had no report yet. It is acknowledged now, so that the member gets the usual sequence.
+        """
         credit = self._market.credit[order.participant]
         credit.parked_stops.pop(order.position, None)
         if order.position in credit.parked:

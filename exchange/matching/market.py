@@ -53,7 +53,10 @@ _ORDER_ID = attrgetter("position")
 
 
 class Accounts:
-    """The registered accounts. A participant may use its own or, if it has none, any unregistered account."""
+    """The registered values of Account(1), and their owners.
+
+    A participant with registered accounts may use only those. Any other participant may use any unregistered account.
+    """
 
     __slots__ = ("_participants_with_accounts", "owners")
 
@@ -74,10 +77,12 @@ class Accounts:
 
 
 class Expiries:
-    """A heap of orders by one field of OrderOptions. It is derived from the live orders, so snapshots omit it.
+    """A heap of the live GTD orders, by expiry. It is derived from the live orders, so snapshots omit it.
 
-    An entry stays when its order ends or is replaced, so that other orders pay nothing. Such entries are dropped
-    whenever the heap has doubled in size.
+    `field` names the expiry in OrderOptions: `expire_time` or `expire_date`.
+
+    An entry is not removed when its order ends or is replaced, because that would slow down every order. Outdated
+    entries are dropped whenever the heap has doubled in size.
     """
 
     def __init__(self, participants: Mapping[str, ClOrdIds], field: str) -> None:
@@ -91,7 +96,7 @@ class Expiries:
 
     @property
     def earliest(self) -> int | None:
-        """A lower bound of the expiries of the live orders, or None if there is none."""
+        """The earliest expiry in the heap, or None if it is empty. Its order may have ended already."""
         if not self._heap:
             return None
         expiry, _, _ = self._heap[0]
@@ -138,38 +143,47 @@ def _share_symbol(instruments: Mapping[str, TradedInstrument], attributes: Order
 
 
 class Market:
-    """Everything that a matcher remembers between input records. `snapshot.py` must save every attribute."""
+    """Everything that a matcher remembers between input records.
+
+    `snapshot.py` must save every attribute that affects the output and cannot be derived from the others.
+    """
 
     def __init__(self) -> None:
         self.rules = FIRST_RULES
         self.rules_number: int = FIRST_RULES
-        """As the log has it, for snapshots. `rules` follows from it."""
+        """The value of the last rules record, which snapshots store. `rules` is derived from it."""
         self.instruments: dict[str, TradedInstrument] = {}
         """By symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
         """Each participant's orders, in creation order of the participants."""
         self.announced: dict[str, ResultAnnounced] = {}
-        """The results that have not been paid yet, by symbol. In a move, one arrives before its contract."""
+        """The contract results that have been announced but not paid, by symbol.
+
+        When a contract moves to this partition, its result arrives before its listing.
+        """
         self.closing_times: dict[str, UtcNs] = {}
-        """By symbol, those that have yet to come. They follow from the terms, so snapshots omit them."""
+        """The contracts' future closing times, by symbol. They are derived from the terms, so snapshots omit them."""
         self.changed_bands: dict[str, None] = {}
         """The symbols whose band or auction end the current input may have changed. It is empty between inputs."""
         self.fees = FeeRates()
         self.positions = Positions()
         self.open_lots: dict[str, OpenLots] = {}
-        """By symbol, for the instruments that need them. They follow from the orders, so snapshots omit them."""
+        """Running sums over the open orders, by symbol, for the instruments whose checks need them.
+
+        They are derived from the orders, so snapshots omit them.
+        """
         self.funds = Funds(self.instruments, self.fees, self.positions)
         self.credit = self.funds.credit
-        """By participant, for those with credit checks."""
+        """The budgets and parked requests of each credit-checked participant."""
         self.kill_switches: dict[str, KillSwitchSet] = {}
-        """The commands that activated them, by target, in order of activation."""
+        """The active kill switches by target, oldest first. Each value is the command that activated the switch."""
         self.is_in_safe_mode = False
         self.missed_transitions: dict[str, None] = {}
         """The symbols that are to enter the scheduled phase when safe mode ends."""
         self.limits: dict[str, ParticipantLimits] = {}
-        """By participant, for those with a limit."""
+        """The order limits of each participant that has any of its own."""
         self.self_trade_modes: dict[str, SelfTradeMode] = {}
-        """By participant, for those with `self_trade_prevention`."""
+        """The mode of each participant for which the operator has set `self_trade_prevention`."""
         self.expire_times = Expiries(self.participants, "expire_time")
         self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
@@ -179,23 +193,29 @@ class Market:
         self.connections = ConnectionTracker()
         self.quotas = Quotas()
         self.latest_released = NO_ORDER
-        """The position that `scripts.LATEST_ORDER` stands for."""
+        """The position of the order that a sandbox's step entered last. A later step names it as `LATEST_ORDER`."""
         self.max_open_orders = MAX_INT
-        """For a participant whose `limits` have none."""
+        """The venue's limit on open orders. It applies to each participant that has no such limit of its own."""
         self.remembered_orders = REMEMBERED_ORDERS
         self.id_aging = IdAging(self.participants)
         self.stall_timeout_ns = MAX_INT
         self.next_deadline: UtcNs = 0
-        """Nothing is due before this time. An earlier value is only slower: snapshots omit it."""
+        """A time before which no expiry, phase change or other deadline is due.
+
+        Too early a value only causes a needless check, so snapshots omit it.
+        """
         self.is_large = False
-        """Whether new orders share their values. That changes no output, so snapshots omit it."""
+        """Whether there are so many live orders that new ones share equal values to save memory (shared_values.py).
+
+        That changes no output, so snapshots omit it.
+        """
         self._creation_numbers: dict[str, int] = {}
         """The index of each symbol in `instruments`, as of the last `sort_for_reporting`."""
         self._share = create_sharer(partial(_share_symbol, self.instruments))
 
     @property
     def scheduled_phase(self) -> TradingPhase:
-        """The phase of the last transition that was applied."""
+        """The phase that the schedule last selected. Without a schedule, it is continuous trading."""
         return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule.period.phase
 
     def add_instrument(self, instrument: TradedInstrument) -> None:
@@ -210,7 +230,7 @@ class Market:
             instrument.set_rules(self.rules)
 
     def note_auction_ends(self) -> None:
-        """Have the end of every auction published if it has changed."""
+        """Mark every instrument that is in an auction, so that `publish_bands` checks whether its end has changed."""
         self.changed_bands.update((it.symbol, None) for it in self.instruments.values() if it.auction is not None)
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:
@@ -231,7 +251,8 @@ class Market:
             case LimitSet(name=reference_data.MAX_OPEN_ORDERS):
                 self.max_open_orders = record.value
             case LimitSet(name=reference_data.RECORDS_PER_S):
-                self.quotas = Quotas(record.value)  # a debt is a time at the old rate, so it is dropped
+                # Start all quotas afresh. Their usage is stored as a time, which is valid only for the old rate.
+                self.quotas = Quotas(record.value)
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
                 self.stall_timeout_ns = min(record.value * MILLISECOND_NS, MAX_INT)
             case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:
@@ -263,7 +284,7 @@ class Market:
         return next((each for each in switches if each.covers(source.participant, source.session)), None)
 
     def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
-        """Remember a ClOrdID that identifies no order, unless the request's reject leaves it available."""
+        """Mark the ClOrdID of a rejected request or a mass cancel as used, unless `reject` leaves it unused."""
         if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
             source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
 
@@ -272,10 +293,11 @@ class Market:
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
     def count_open_lots(self, instrument: TradedInstrument) -> None:
-        """Start or stop counting the open lots of an instrument, whose settings may have changed.
+        """Start or stop counting the open lots of an instrument, according to its current settings.
 
-        `max_position` needs them, and so does the exemption of closing orders from a contract's `min_notional`.
-        Other controls need them only now and then, and start the count with `find_open_lots`.
+        Two checks need the count for every order: `max_position`, and the exemption from `min_notional` for an order
+        that closes a position in a contract. Other checks need it only occasionally, and start it with
+        `find_open_lots`.
         """
         if instrument.max_position is None and (instrument.max_price is None or instrument.min_notional is None):
             self.open_lots.pop(instrument.symbol, None)
@@ -283,20 +305,24 @@ class Market:
             self.find_open_lots(instrument)
 
     def find_open_lots(self, instrument: TradedInstrument) -> OpenLots:
-        """Return the open lots of an instrument. If they were not being counted, this reads its orders."""
+        """Return the open lots of an instrument. If they are not being counted yet, start by reading all its orders."""
         if instrument.symbol not in self.open_lots:
             self.open_lots[instrument.symbol] = OpenLots(it for it in instrument.orders() if not self.is_parked(it))
         return self.open_lots[instrument.symbol]
 
     def recount(self, order: Order) -> None:
-        """Note that a live order has another total quantity, queue or reservation, but the same leaves."""
+        """Update the sums in OpenLots after a live order's total quantity, queue or reservation has changed.
+
+        For a change of its open quantity, use `LiveOrders.set_open_quantity`.
+        """
         if (open_lots := self.open_lots.get(order.attributes.symbol)) is not None:
             open_lots.set(order, order.leaves)
 
     def explain_unfunded(self, order: Order) -> CancelReason:
         """Return the reason for canceling a market order that its budget does not cover.
 
-        Its funds are known to be lacking only if the ledger has said so since the order arrived or was triggered.
+        The reason is INSUFFICIENT_CREDIT if the ledger has said, since the order arrived or was triggered, that it has
+        no more funds. Otherwise only this partition's budget is known to be short.
         """
         stop = self.credit[order.participant].parked_stops.get(order.position)
         since = order.position if stop is None else stop.position
@@ -306,7 +332,7 @@ class Market:
         return CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION
 
     def share_values(self, order: Order) -> None:
-        """Make a live order refer to the equal values of other orders instead of its own copies."""
+        """Save memory by replacing a live order's attributes with an equal object that other orders use too."""
         order.attributes = attributes = self._share(order.attributes)
         if order.price == attributes.price:
             order.price = attributes.price
@@ -336,7 +362,10 @@ class Market:
         self.next_deadline = min(self.next_deadline, time)
 
     def find_next_deadline(self, now: UtcNs) -> UtcNs:
-        """Return the first expiry, day end, transition, time limit or closing time. None of them may be overdue."""
+        """Return the time of the next expiry, day end, scheduled transition, auction end or closing time.
+
+        The caller must already have applied everything that is due at `now`.
+        """
         times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest, *self.closing_times.values()]
         if self.schedule is not None:
             times.append(self.schedule.period.end)
@@ -363,8 +392,8 @@ class Market:
     def sort_for_reporting(self, orders: Iterable[Order]) -> list[Order]:
         """Sort live orders by instrument, then bids before asks, then best price first, then OrderID.
 
-        Orders outside the book follow their instrument's asks, by OrderID. Sorting by time priority would require
-        walking every participant's orders at each price.
+        Orders outside the book follow their instrument's asks, by OrderID. The last key is OrderID and not time
+        priority, because finding an order's priority means walking all the orders at its price.
         """
         if len(self._creation_numbers) != len(self.instruments):
             self._creation_numbers = {symbol: number for number, symbol in enumerate(self.instruments)}

@@ -98,7 +98,7 @@ VERSION = 18
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
-"""Like operator commands, their records can change the day end, the schedule or an auction's time limit."""
+"""The streams, besides operator commands, whose records can move the day end, the schedule or an auction's end."""
 
 _QUARANTINED = Reject(RejectReason.QUARANTINED)
 
@@ -154,12 +154,18 @@ class Matcher:
         return [name for name, credit in self._market.credit.items() if credit.is_suspended]
 
     def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
-        """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
+        """Yield the ClOrdIDs that a delisted instrument takes along to its new partition.
+
+        There is one record for each participant. Its size is not limited.
+        """
         for participant, ids in self._market.participants.items():
             yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
 
     def export_positions(self, symbol: str) -> PositionsMoved | None:
-        """Return the positions that must follow an instrument, as one record of any size. None if none are counted."""
+        """Return the positions that an instrument takes along to its new partition, or None if none are counted.
+
+        The size of the record is not limited.
+        """
         market = self._market
         if market.positions.since is None:
             return None
@@ -173,7 +179,7 @@ class Matcher:
 
     @property
     def blocked_by_band(self) -> dict[str, int]:
-        """The number of rejected participants in each instrument that its band keeps from trading, for inspection."""
+        """The symbols in which the price band blocks trading, each with the number of participants it has rejected."""
         return self.activity.band_rejects.list_blocked(self.instruments, self._tape.now)
 
     def is_in_use(self, symbol: str) -> bool:
@@ -190,7 +196,10 @@ class Matcher:
         return find_violation(self._market)
 
     def reads(self, stream: str) -> bool:
-        """Return True except for the matcher's own output, projections and stream bindings."""
+        """Return whether the matcher reads a stream.
+
+        It reads all except its own output, market data, projections and stream bindings.
+        """
         return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
 
     def apply(
@@ -241,7 +250,8 @@ class Matcher:
                 self._suspend(participant)
             publish_bands(self._market, self._tape)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-            # A replica that did not crash on this tick has already published the heartbeat.
+            # Emit the heartbeat even so. A replica that did not crash on this tick has already published it, and both
+            # replicas must produce the same stream.
             outputs.append(self._acknowledge_tick(stream_position, now))
         return outputs
 

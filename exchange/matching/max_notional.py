@@ -1,21 +1,30 @@
 """The limit `max_notional`, which bounds the most that one order can cost (docs/reference/rules.md).
 
-An order is valued twice. Its **likely price** is its limit, or the price that it would meet first. Its **worst cost**
-is what one lot costs at the worst price that it can reach: that price for a buy, and `max_price` minus that price for a
-sale of a collateralized contract. An order passes if its whole quantity is within the limit at the worst cost.
+The check uses two values for one lot of an order:
 
-That alone would trap a holder: selling 1,000 at 0.01 would count as 990, even if it only closes a position. So an order
-also passes if it is within the limit at the likely price, and the lots that open a position are within it at the worst
-cost. A position can be closed only once, so the open orders that have needed this exemption **claim** it first.
+- The **likely price** is the order's limit, or else the price that it would meet first.
+- The **worst cost** is what the lot costs at the worst price that the order can reach. For a buy, it is that price. For
+  a sale of a collateralized contract, it is `max_price` minus that price.
 
-While a stop or an at-the-close order waits, another order can close the position. So it is checked again when it enters
-the book, and **capped** at the position that is left. An order in the book needs no second check. Another order can
-pass it only at a price that costs at least as much, and that order was within the limit as if it opened a position.
+An order passes if its whole quantity is within the limit at the worst cost.
 
-Outside a collateralized contract, a buy without a limit or a price bound has no worst price while it waits for a
-trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross. A sale is checked only
-on entry and in a replace, when its buyers may not have arrived. So it is valued at least at the reference price, and at
-its stop price. Otherwise a sale whose price and quantity were swapped by mistake would pass while there is no bid.
+That rule alone would trap a holder. With a `max_price` of 1, selling 1,000 at 0.01 would count as 990, even if it only
+closes a long position. So an order also passes if two things hold: all its lots are within the limit at the likely
+price, and the lots that open a position are within it at the worst cost. A position can be closed only once. An open
+order that needed this exemption therefore **claims** its part of the position, and later orders get only the rest.
+
+While a stop or an at-the-close order waits, another order can close the position. So the waiting order is checked again
+when it enters the book, and **capped**: reduced to the position that is left. An order that is already in the book
+needs no second check. Another order can trade ahead of it only at a price that costs at least as much, and that other
+order has passed the check as if it opened a position.
+
+Outside a collateralized contract, there are two more cases:
+
+- A buy without a limit or a price bound has no worst price while it waits for a trigger or an auction. It is checked
+  again when its price is known: at its trigger, or at the uncross.
+- A sale is checked only on entry and in a cancel/replace, when there may be no bids yet. So it is valued at no less
+  than the reference price, and no less than its stop price. Otherwise a sale whose price and quantity were swapped by
+  mistake would pass while there is no bid.
 """
 
 from collections import Counter
@@ -36,19 +45,22 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.runtime.times import UtcNs
 
 MAX_LEVELS = 100
-"""The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""
+"""The most price levels that are read to find a market order's worst price.
+
+An order that needs more levels is assumed to reach its price bound, or else the worst possible price.
+"""
 _BUY = Side.BUY  # looking up an enum member is slow
 
 
 def check_max_notional(
     market: Market, participant: str, attributes: OrderAttributes, now: UtcNs, replaced: Order | None = None
 ) -> Reject | None:
-    """Return a reject if a new order, or the live order `replaced` with these attributes, exceeds the limit."""
+    """Return a reject if an order with these attributes exceeds the limit. For a cancel/replace, pass `replaced`."""
     if (limit := market.limits[participant].max_notional) is None:
         return None
     instrument, lots = market.instruments[attributes.symbol], attributes.quantity
     if attributes.order_type == LIMIT and attributes.side is _BUY and attributes.price:
-        likely = worst = attributes.price  # whatever the book and the rules
+        likely = worst = attributes.price  # a limit buy is valued at its limit, for any book and any rules
     else:
         likely = worst = _find_likely_value(market, attributes, instrument)
         if market.rules.max_notional_bounds_worst_cost:
@@ -58,7 +70,7 @@ def check_max_notional(
     if _is_within(limit, instrument, worst, lots):
         return None
     subject, price = "value", likely
-    if worst != likely:  # it may pass by closing a position
+    if worst != likely:  # the order may still pass if it closes a position
         _charge_open_orders(market, participant, now)
         closable = _count_closable(market, participant, attributes, replaced, limit)
         opening = _count_opening(attributes, replaced, closable)
@@ -71,7 +83,7 @@ def check_max_notional(
 
 
 def count_excess(market: Market, order: Order) -> int:
-    """Return the lots that a stop or an at-the-close order must give up before it enters the book."""
+    """Return the lots by which a stop or an at-the-close order exceeds the limit, just before it enters the book."""
     participant, attributes = order.participant, order.attributes
     instrument = market.instruments[attributes.symbol]
     if (limit := _find_limit(market, participant)) is None:
@@ -91,7 +103,10 @@ def count_excess(market: Market, order: Order) -> int:
 
 
 def list_too_large(market: Market, market_buys: Iterable[Order], price: int) -> list[Order]:
-    """Return the market buys of an auction that had no worst price, and exceed the limit at the auction's price."""
+    """Return the market buys of an auction that exceed the limit at the auction price.
+
+    They could not be checked fully on entry, because they had no worst price then.
+    """
     if not market.limits:
         return []
     too_large, claimed = [], Counter[str]()
@@ -115,7 +130,10 @@ def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
 
 
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
-    """Charge for a check that depends on all of a participant's open orders, although it reads only changed ones."""
+    """Charge a participant's quota for a check that depends on all its open orders.
+
+    The charge is for every open order, although the running sums let the check read only those that have changed.
+    """
     records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
     market.quotas.charge(participant, Work.ORDERS, records, now)
 
@@ -126,7 +144,7 @@ def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int,
 
 
 def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: TradedInstrument) -> int:
-    """Return the likely price in ticks, which for a sale is raised to what its buyers may pay."""
+    """Return the likely price in ticks. For a sale, that is at least the price that buyers can be expected to pay."""
     _, opposite = instrument.sides[attributes.side]
     best = opposite.best()
     likely = find_likely_price(attributes, instrument, best)
@@ -146,7 +164,10 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
-    """Return the least value in ticks of a sale under `waiting_sale_valued_at_later_bid`: 0, unless it waits."""
+    """Return the lowest price in ticks at which the rule `waiting_sale_valued_at_later_bid` values a sale.
+
+    That is the stop price of a stop, the reference price for a sale that waits for an auction, and otherwise 0.
+    """
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         return attributes.options.stop_price
     needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.band.lowest
@@ -165,19 +186,22 @@ def _find_worst_cost(
     """Return the most that one lot can cost, in ticks. Where that is not known, return the likely price."""
     instrument = market.instruments[attributes.symbol]
     if attributes.side is not _BUY and instrument.max_price is None:
-        return likely  # it delivers the same quantity at any price
+        return likely  # a sale delivers the same quantity at any price
     kept_bound = 0 if replaced is None else replaced.market_bound
     price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
     if attributes.order_type == MARKET and _is_for_continuous_trading(attributes, instrument) and replaced is None:
         if find_market_limit(attributes, instrument) is None:
-            return likely  # it will be canceled
+            return likely  # the order finds nothing to trade with, and will be canceled
         price = _find_reach(market, participant, attributes, price)
     cost = _find_cost(instrument, attributes.side, price or 0)
     return max(cost, likely) if instrument.max_price is None else cost
 
 
 def _find_cost(instrument: TradedInstrument, side: Side, price: int) -> int:
-    """Return what one lot costs at a price in ticks. The price 0 stands for any, which only `max_price` bounds."""
+    """Return the cost in ticks of one lot at `price`.
+
+    A price of 0 means that the order has no limit. In a collateralized contract, the lot then costs `max_price`.
+    """
     if instrument.max_price is None:
         return price
     return (price or instrument.max_price) if side is _BUY else instrument.max_price - price
@@ -194,8 +218,9 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
         if instrument.volatility_auction_s and not instrument.band.lowest <= level.price <= instrument.band.highest:
-            # It may start an auction, in which only its bound limits the price. A buy without one is checked again at
-            # the uncross, so only its trades within the band count now. That check skips collateralized contracts.
+            # The order may start a volatility auction, where only its price bound limits its price. A buy without a
+            # bound is checked again at the uncross, so for now only its trades within the band count. A collateralized
+            # contract has no such second check, so there the order may reach any price.
             return bound or (instrument.band.highest if instrument.max_price is None else None)
         if number == MAX_LEVELS:
             return bound or (opposite.worst() if instrument.max_price is None else None)
@@ -204,7 +229,7 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
 
 
 def _passes_own_orders(market: Market, participant: str, attributes: OrderAttributes) -> bool:
-    """Return whether an order cancels the participant's own orders that it meets, and so reaches further."""
+    """Return whether an order cancels its participant's resting orders in its way, and so can reach worse prices."""
     prevention = find_prevention(participant, attributes, market.self_trade_modes)
     return prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST
 
@@ -217,16 +242,18 @@ def _count_closable(
     limit: tuple[int, int],
     precedes_waiting: bool = False,
 ) -> int:
-    """Return the lots of a position that an order can close, and that no other claims. `order` is None if it is new.
+    """Return how many lots of the participant's position an order can close, after the claims of its other orders.
 
-    With `precedes_waiting`, stops and at-the-close orders that have yet to enter the book claim nothing.
+    `order` is None for a new order. With `precedes_waiting`, the order goes ahead of the stops and at-the-close orders
+    that are still outside the book, so their claims are ignored.
     """
     instrument, is_buy = market.instruments[attributes.symbol], attributes.side is _BUY
     position = market.positions.net[instrument.symbol].get(participant, 0)
     closable = (-position if is_buy else position) // instrument.lot_quantity
     if closable <= 0:
         return 0
-    # An order that is within the limit by itself claims nothing. In ticks times lots, that is faster to test.
+    # An order that is within the limit without the exemption claims nothing. To test that quickly, convert the limit to
+    # ticks times lots.
     most = to_exact(*limit) // instrument.tick_value
 
     def measure_claim(other: Order) -> Pair | None:
@@ -241,7 +268,10 @@ def _count_closable(
 
 
 def _count_opening(attributes: OrderAttributes, order: Order | None, closable: int) -> int:
-    """Return the lots of an order that open a position. If it still closes one, its fills have done so too."""
+    """Return how many lots of an order open a position, if `closable` lots of an existing position are left.
+
+    While some of the position is left, the order's earlier fills have closed it too, so they do not count as opening.
+    """
     if closable <= 0:
         return attributes.quantity
     return max(0, attributes.quantity - (0 if order is None else order.cum_qty) - closable)

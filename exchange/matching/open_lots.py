@@ -1,7 +1,7 @@
-"""Running sums over each participant's open orders in one instrument. They follow from the live orders.
+"""Running sums over each participant's open orders in one instrument. They are derived from the live orders.
 
-Several controls compare an order with the other orders of its participant. If each check read those, a record that
-checks them all, such as an uncross, would take quadratic time.
+Several risk checks compare an order with the other orders of its participant. One record, such as an uncross, can run a
+check for every order. If each check read all the other orders, that record would take quadratic time.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,7 +15,10 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class _Tally:
-    """The sums of a measure. Orders are measured only at the next query, when their changes are complete."""
+    """The cached result of `OwnOrders.add_up` for one measure: its two sums, and each order's share of them.
+
+    An order that changes is only marked. It is measured at the next query, when the change is complete.
+    """
 
     __slots__ = ("changed", "first", "second", "shares", "terms")
 
@@ -50,10 +53,11 @@ class OwnOrders:
     def add_up(
         self, name: str, measure: Callable[[Order], Pair | None], terms: int = 0, without: Order | None = None
     ) -> Pair:
-        """Return the two sums of a measure over all orders except `without`. An order with None does not count.
+        """Apply `measure` to each order except `without`, and return the sums of its first and of its second values.
 
-        Only the orders that have changed since the last query with this `name` are measured. `terms` must differ if
-        the measure of an unchanged order can.
+        `measure` returns a pair of numbers, or None for an order that does not count. The sums are cached under `name`,
+        and only the orders that have changed since the last call are measured again. If `measure` also depends on
+        something else, such as a limit, pass that as `terms`. A different value discards the cache.
         """
         tally = self.tallies.get(name)
         if tally is None or tally.terms != terms:
@@ -74,12 +78,15 @@ class OpenLots:
 
     def __init__(self, orders: Iterable[Order]) -> None:
         self.sides: dict[tuple[str, bool], OwnOrders] = {}
-        """By participant and by whether they are buys."""
+        """The open orders, by (participant, is_buy)."""
         for order in orders:
             self.set(order, order.leaves)
 
     def set(self, order: Order, lots: int) -> None:
-        """Count `lots` for an order, in place of what it had. Call this for any change that a measure may depend on."""
+        """Set the open lots of an order, and mark it to be measured again.
+
+        Call this after any change of the order that could affect a result of `OwnOrders.add_up`.
+        """
         key = order.participant, order.attributes.side is _BUY
         own = self.sides.get(key) or self.sides.setdefault(key, OwnOrders())
         own.lots += lots - own.by_order.pop(order, 0)

@@ -33,7 +33,7 @@ MAX_RUN_LENGTH = 512
 """The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
 
 BELOW_ALL_PRICES, ABOVE_ALL_PRICES = 0, MAX_INT + 1
-"""Limits in ticks at which a buy and a sell reach no resting order."""
+"""Limit prices, in ticks, that match nothing: the first for a buy, and the second for a sell."""
 
 
 class Order:
@@ -92,7 +92,7 @@ class Order:
 
     @property
     def market_bound(self) -> int:
-        """The price bound of a market order or a triggered stop, which a replace keeps. Otherwise 0."""
+        """The price bound of a market order or a triggered stop, or 0 for other orders. A cancel/replace keeps it."""
         return self.price if self.attributes.order_type == OrderType.MARKET else 0
 
     @property
@@ -109,7 +109,7 @@ class Order:
 
     @property
     def is_scripted(self) -> bool:
-        """Whether a sandbox's script answers the order in place of the book."""
+        """Whether a sandbox's script decides the order's fills. Such an order never enters the book."""
         return self.attributes.options is not None and self.attributes.options.is_scripted
 
     def set_overrides(self, overrides: bytes, status: OrdStatus | None) -> None:
@@ -118,9 +118,12 @@ class Order:
         self.attributes = structs.replace(self.attributes, options=None if options == OrderOptions() else options)
 
     def keeps_priority(self, new: OrderAttributes) -> bool:
-        """Return whether a replace with these attributes keeps the order's place in its queue, or ends the order."""
+        """Return whether a cancel/replace to these attributes keeps the order's time priority.
+
+        Also return True if it ends the order, because the new quantity is no more than what has been filled.
+        """
         old = self.attributes
-        if new.quantity <= old.quantity - self.leaves:  # `cum_qty`, without the cost of a property
+        if new.quantity <= old.quantity - self.leaves:  # the right side is `cum_qty`, inlined for speed
             return True
         before, after = old.options, new.options
         if before and after and (after.stop_price != before.stop_price or 0 < before.max_floor < after.max_floor):
@@ -131,7 +134,7 @@ class Order:
 MakerFill = tuple[Order, int, int, int, int]
 """One fill of a resting order: (maker, price, lots, the maker's leaves after it, the maker's notional after it).
 
-The maker itself shows only its state after the whole match, so reports use the quantities in the fill.
+Reports take their quantities from this tuple, because the maker's Order has only the state after the whole match.
 """
 
 
@@ -151,10 +154,10 @@ class BookLevel(Order):
 
 
 class PriceLadder:  # noqa: PLW1641 (it is mutable, so it has no hash)
-    """A sorted set of ints that scales to one price per order.
+    """A sorted set of ints, which stays fast even if every order in a large book has a price of its own.
 
-    Insertion into a single sorted list becomes slow at around ten thousand prices, so the values are split into runs of
-    bounded length. Most ladders have one run.
+    Insertion into a single sorted list becomes slow at around ten thousand prices. So the values are split into several
+    sorted lists of bounded length, called runs. Most ladders have one run.
     """
 
     __slots__ = ("_lowest", "last_run", "runs")
@@ -163,7 +166,7 @@ class PriceLadder:  # noqa: PLW1641 (it is mutable, so it has no hash)
         starts = range(0, len(ascending) or 1, MAX_RUN_LENGTH)
         self.runs = [list(ascending[start : start + MAX_RUN_LENGTH]) for start in starts]
         self.last_run = self.runs[-1]
-        """Its last entry is the highest; it is empty only when the ladder is."""
+        """The run with the highest values. It is empty only if the whole ladder is."""
         self._lowest = [0, *(run[0] for run in self.runs[1:])]
         """The lower bound of each run. The first run also holds any lower values."""
 
@@ -235,7 +238,7 @@ class BookSide:
         self._levels: dict[int, BookLevel] = {}
         self._ladder = PriceLadder()
         self.icebergs: set[Order] = set()
-        """The orders that were given a peak with `show`. Their order in the set is not deterministic."""
+        """The resting icebergs, which `show` adds. Iterating over this set is not deterministic."""
         self.is_changed = False
         """Set by `add`, `remove` and `reduce`, so that an auction can tell when its indicative price is outdated."""
 
@@ -267,7 +270,7 @@ class BookSide:
         prev_order = order.prev
         next_order = order.next
         order.prev = order.next = _UNLINKED
-        if prev_order is next_order:  # only a level can be both neighbours: the order was alone
+        if prev_order is next_order:  # both neighbours are the level's sentinel, so the order was alone at its price
             prev_order.prev = prev_order.next = _UNLINKED
             price = prev_order.price
             del self._levels[price]
@@ -299,7 +302,7 @@ class BookSide:
         return order, price, lots, order.leaves, order.notional
 
     def search(self, limit: int | None, quantity: int, max_levels: int) -> tuple[bool, int]:
-        """Return whether `match` would fill `quantity` lots within `max_levels` levels, and the levels read."""
+        """Return whether `match` would fill `quantity` within `max_levels` levels, and the number of levels read."""
         visits = 0
         for level in islice(self.levels(), max_levels):
             if not self.is_within(level.price, limit):
@@ -311,7 +314,10 @@ class BookSide:
         return False, visits
 
     def find_notional(self, limit: int | None, quantity: int, max_levels: int) -> tuple[int | None, int]:
-        """Return the ticks times lots that `match` would trade, or None beyond `max_levels`, and the levels read."""
+        """Return the value that `match` would trade, in ticks times lots, and the number of levels read.
+
+        The value is None if the match would take more than `max_levels` levels.
+        """
         notional = visits = 0
         for level in self.levels():
             if not quantity or not self.is_within(level.price, limit):
@@ -372,7 +378,7 @@ class BookSide:
                 return fills
 
     def is_within(self, price: int, limit: int | None) -> bool:
-        """Return whether an incoming order with this limit, or None for any, accepts a price of this side."""
+        """Return whether an incoming order with `limit` may trade at `price` on this side. None is no limit."""
         return limit is None or self.sign * price >= self.sign * limit
 
     def is_marketable(self, limit: int) -> bool:
@@ -391,7 +397,7 @@ class BookSide:
         return self.sign * run[0] if run else None
 
     def best_from(self, price: int) -> int | None:
-        """Return the best price in ticks that is no better than `price`, or None."""
+        """Return the best price in ticks, ignoring the levels that are better than `price`. None if there is none."""
         rank = self._ladder.find_at_most(self.sign * price)
         return None if rank is None else self.sign * rank
 
@@ -433,7 +439,11 @@ class Book:
 
 
 class OrderQueue(BookSide):
-    """Orders in the sequence of a key, then of arrival. An order leaves it as it leaves a side of the book."""
+    """A queue of orders outside the book, sorted by a key and then by arrival.
+
+    It is a BookSide with the key in place of the price, so the same code removes an order from a queue and from the
+    book.
+    """
 
     __slots__ = ()
 
@@ -485,7 +495,7 @@ class WaitingOrders:
             self.parked,
             self.parked_stops,
         )
-        """Snapshots identify a queue by its index here."""
+        """All the queues. Their order is fixed, because snapshots identify a queue by its index here."""
 
     def add_stop(self, order: Order) -> None:
         """Add an untriggered stop."""

@@ -1,11 +1,14 @@
-"""The one list of the checks that an order must pass, whether it is new or the result of a replace.
+"""The checks that an order must pass, whether it is new or the result of a cancel/replace.
 
-A check that is added to `OrderLimits.check` applies to both, also when they are resent or have waited for funds. An
-exemption must be written out. The checks are in the order of the reject precedence (docs/reference/rules.md). One that
-finds a replace wrong in itself also belongs in `check_terms`, which `check` does not call because that costs time.
+Both kinds of request go through `OrderLimits.check`, also when they are resent or have waited for funds. A new check
+there thus applies to all of them, unless it makes an explicit exception. The checks are in the order of the reject
+precedence (docs/reference/rules.md).
 
-Two limits have another place in that precedence, and are shared in the same way. `largest_order` comes earlier, in
-`validate_order_attributes`, and funds come later, in `CreditHandler.check`.
+If a new check finds a replace wrong in itself, whatever the state of the market, add it to `check_terms` as well. For
+speed, `check` repeats those checks instead of calling `check_terms`.
+
+Two other limits are also shared by orders and replaces, but come elsewhere in the reject precedence. `largest_order` is
+checked earlier, in `validate_order_attributes`. Funds are checked later, in `CreditHandler.check`.
 """
 
 from msgspec import structs
@@ -35,7 +38,7 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 
 
 class OrderLimits:
-    """Checks an order with valid values against the market, and the limits of its instrument and its participant."""
+    """Checks a well-formed order against the state of the market, and the limits of its instrument and participant."""
 
     def __init__(self, market: Market, tape: TapeWriter) -> None:
         self._market = market
@@ -54,11 +57,11 @@ class OrderLimits:
     ) -> Reject | None:
         """Return the first reason to reject a request that would give an order these attributes, or None.
 
-        `parked` is given for a new order that has waited for funds. `replaced` is the live order that a replace
-        changes. One that `keeps_priority` adds nothing to the book, and is exempt from most checks: a member must be
-        able to reduce an order even during a halt, or after a limit was lowered.
+        `parked` is given for a new order that has waited for funds. `replaced` is the live order that a cancel/replace
+        changes. A replace that `keeps_priority` adds nothing to the book, so it is exempt from most checks. A member
+        must be able to reduce an order even during a halt, or after a limit was lowered.
 
-        This runs for every order, so a limit that is not set must cost no call.
+        This runs for every order, so it tests whether a limit is set before it calls the function that checks it.
         """
         market, participant, account = self._market, source.participant, attributes.account
         if not is_plain and (reject := self._check_options(request, attributes, instrument)):
@@ -106,7 +109,7 @@ class OrderLimits:
     def check_terms(
         self, request: ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument
     ) -> Reject | None:
-        """Return the first reject of `check` that means that a replace is wrong in itself, or None."""
+        """Return a reject if a cancel/replace is wrong in itself, or None. `check` makes these checks too."""
         reject = self._check_options(request, attributes, instrument)
         return reject or (None if instrument.max_price is None else check_max_price(attributes, instrument))
 
@@ -114,7 +117,7 @@ class OrderLimits:
         self, request: NewOrder | ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument
     ) -> Reject | None:
         if attributes.options is not None and attributes.options.is_scripted:
-            return None  # the options only affect matching
+            return None  # options only affect matching, and a scripted order is never matched
         if isinstance(request, NewOrder):
             named, is_replace = attributes.options or NO_OPTIONS, False
         else:
@@ -145,7 +148,8 @@ class OrderLimits:
     def _may_be_small(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> bool:
         """Return whether a request is exempt from `min_notional`.
 
-        The minimum applies even to a reduction, which could otherwise leave an order of any size.
+        A replace that reduces an order is not exempt as such. A member could otherwise enter a valid order, and then
+        reduce it to any size.
         """
         if replaced is None:
             return self._closes_position(participant, attributes, attributes.quantity)
@@ -157,9 +161,10 @@ class OrderLimits:
         return self._closes_position(participant, attributes, attributes.quantity - old.quantity)
 
     def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
-        """Return whether a request makes the open orders on its side close a collateralized position exactly.
+        """Return whether a request makes the open orders on its side add up to exactly the position that they close.
 
-        It is then exempt from `min_notional`, which would otherwise leave the holder of a small position no way out.
+        In a collateralized contract, such a request is exempt from `min_notional`. The holder of a small position could
+        otherwise never close it.
         """
         market, instrument = self._market, self._market.instruments[attributes.symbol]
         if instrument.max_price is None or find_peak(attributes) < attributes.quantity:
@@ -170,5 +175,8 @@ class OrderLimits:
 
 
 def _as_priced(attributes: OrderAttributes) -> OrderAttributes:
-    """Return a live market-to-limit order as a limit order, because it has its price. Others stay as they are."""
+    """Return the attributes to check in a cancel/replace.
+
+    A live market-to-limit order already has its price, so it is checked as a limit order.
+    """
     return structs.replace(attributes, order_type=LIMIT) if attributes.order_type == MARKET_TO_LIMIT else attributes

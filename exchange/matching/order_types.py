@@ -70,7 +70,7 @@ TIMES_IN_FORCE: _Row = {
 
 
 def find_minimum(attributes: OrderAttributes) -> int:
-    """Return the lots that must trade at once if any do: all of a fill-or-kill order, the MinQty, or else 0."""
+    """Return the fewest lots that an order may trade on entry: all of a FOK order, or else its MinQty, or else 0."""
     if attributes.time_in_force == FILL_OR_KILL:
         return attributes.quantity
     return 0 if attributes.options is None else attributes.options.min_qty

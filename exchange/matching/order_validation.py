@@ -1,9 +1,10 @@
-"""Checks an order or a replace against its instrument: its values, its options, the market's state, and its notional.
+"""Checks the values, options and notional of an order or a cancel/replace against its instrument and the market.
 
-Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
-They change no state. order_limits.py applies them in turn, after handlers/orders.py has checked the request.
+Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported. They change no
+state. order_limits.py applies them in turn, after handlers/orders.py has checked the request.
 
-A gateway checks only syntax and units. Every rule of an order belongs here, so that no writer of records can avoid it.
+A gateway checks only syntax and units. Every rule about orders belongs in the matcher, so that it holds for every
+record, whichever process wrote it.
 """
 
 from exchange.matching.instrument import TradedInstrument
@@ -45,7 +46,7 @@ NO_OPTIONS = OrderOptions()
 
 
 def validate_listing(request: NewOrder | ReplaceOrder, instrument: TradedInstrument) -> RejectReason | None:
-    """Check that the instrument is listed, with the request's units. Return the reject reason, or None."""
+    """Return a reject reason if the instrument is delisted, or its tick or lot size differs from the request's."""
     if instrument.phase is _DELISTED:
         return RejectReason.INSTRUMENT_DELISTED
     return None if request.units == instrument.units else RejectReason.UNITS_CHANGED
@@ -100,7 +101,7 @@ def validate_replace_attributes(
         time_in_force not in RESTING or current.time_in_force in _AUCTION_ONLY
     ):
         return RejectReason.UNSUPPORTED_TIME_IN_FORCE
-    # A value that the order keeps was validated on entry. One tick and one lot are always valid and stand in for it.
+    # An unchanged price or quantity was validated on entry. Substitute one tick or one lot, which always pass.
     price = 1 if price is None else price
     quantity = 1 if quantity is None else quantity
     return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
@@ -123,7 +124,7 @@ def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -
     options = attributes.options
     if phase is _CONTINUOUS or options is None:
         return None
-    # An auction has no aggressor, so a post-only order may cross the book. None is left crossing after the uncross.
+    # An auction has no aggressor, so a post-only order may cross the book. The uncross leaves the book uncrossed.
     if options.min_qty or (options.post_only and not instrument.rules.auction_accepts_post_only):
         return RejectReason.WRONG_PHASE
     return None
@@ -138,7 +139,7 @@ def check_min_qty(
         return None
     _, _, lot_mantissa, lot_decimals = instrument.units
     field = f"MinQty(110)={decimal_text(min_qty * lot_mantissa, lot_decimals).decode()}"
-    # Smaller orders could not trade with a resting minimum, so the book could become crossed.
+    # An order with MinQty must not rest. Smaller orders could not trade with it, so the book could become crossed.
     can_rest = attributes.order_type not in (MARKET, STOP) and attributes.time_in_force in RESTING
     has_entered = is_replace and attributes.order_type not in STOP_TYPES  # a minimum applies only on entry
     if can_rest or has_entered or attributes.time_in_force in _AUCTION_ONLY:
@@ -151,8 +152,8 @@ def check_min_qty(
 def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcNs, today: int) -> RejectReason | None:
     """Check that the options other than MinQty fit the type and time in force. Return the reject reason, or None.
 
-    `named` holds the options in the request. Those that a replace keeps are not checked against the time or the
-    quantity again. `today` is the trading day as YYYYMMDD.
+    `named` holds only the options that the request itself states. An expiry or a MaxFloor that a replace leaves
+    unchanged is not compared with the time or the quantity again. `today` is the trading day as YYYYMMDD.
     """
     options = attributes.options or NO_OPTIONS
     order_type, time_in_force = attributes.order_type, attributes.time_in_force
@@ -167,7 +168,8 @@ def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcN
         return RejectReason.INVALID_EXPIRY
     if order_type in STOP_TYPES and not options.stop_price:
         return RejectReason.INVALID_STOP_PRICE
-    if order_type not in STOP_TYPES and named.stop_price:  # a triggered stop keeps its own
+    # Test `named`, because a triggered stop is a market or limit order that still has its stop price.
+    if order_type not in STOP_TYPES and named.stop_price:
         return RejectReason.INVALID_STOP_PRICE
     if options.max_floor and (order_type in (MARKET, STOP) or time_in_force in IMMEDIATE):
         return RejectReason.INVALID_MAX_FLOOR
@@ -188,7 +190,7 @@ def check_max_price(attributes: OrderAttributes, instrument: TradedInstrument) -
 def validate_against_market(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
     """Check a valid order against the phase, the band and the book. Return the reject reason, or None."""
     if attributes.options is not None and attributes.options.is_scripted and instrument.phase in ACCEPTED:
-        return None  # it never meets the book
+        return None  # a scripted order never enters the book
     if instrument.has_ended:
         return RejectReason.CONTRACT_CLOSED
     reason = _validate_phase(attributes, instrument)
@@ -205,7 +207,8 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
     if reason is None and options.post_only and price is not None:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
-        if instrument.volatility_auction_s:  # it cancels the orders through the band instead of trading with them
+        # Ignore the orders through the band. A post-only order cancels them instead of trading with them.
+        if instrument.volatility_auction_s:
             best = opposite.best_from(instrument.band.lowest if sign == 1 else instrument.band.highest)
         return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
     return reason
@@ -215,7 +218,8 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     """Return a reject if the value of the order's total quantity or peak is below the minimum, otherwise None."""
     if instrument.min_notional is None:
         return None
-    # The book counts only if the order meets it now: in an auction, one extreme order would block all others.
+    # Use the best opposite price only if the order can trade at once. In an auction, a single order at an extreme price
+    # could otherwise make all others fall below the minimum.
     waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
     best = None
     if instrument.phase is _CONTINUOUS and not waits:

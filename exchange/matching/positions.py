@@ -3,9 +3,10 @@
 A position is what the participant has bought minus what it has sold. It is kept as an exact quantity of the base asset,
 and not in lots, because the lot size can change.
 
-An instrument that moves leaves its trades behind, and they can still be busted there. Each matcher therefore answers
-only for its own trades. A move tells the new partition the sum of those of each earlier one, and a later bust tells it
-again. The new sum replaces the old one, so repeating a record is harmless.
+When an instrument moves to another partition, its trades stay in the old partition, and can still be busted there. So a
+position is kept as one sum for each partition in which the instrument has traded. The move sends the sums of the
+earlier partitions to the new one, and a later bust sends an updated sum. A received sum replaces the previous one from
+that partition, so repeating a record is harmless.
 """
 
 from collections import defaultdict
@@ -34,13 +35,16 @@ class Positions:
 
     def __init__(self) -> None:
         self.since: int | None = None
-        """The log position from which trades count. None before the rule `counts_positions`."""
+        """The log position from which trades count. It is None until the rule `counts_positions` applies."""
         self.net: defaultdict[str, defaultdict[str, int]] = defaultdict(lambda: defaultdict(int))
-        """By symbol and participant. A short position is negative."""
+        """The exact positions, by symbol and participant. A short position is negative."""
         self._carried: dict[str, dict[str, dict[str, int]]] = {}
         """The part of `net` that comes from other partitions, by symbol, partition and participant."""
         self.incomplete: dict[str, None] = {}
-        """The symbols that were listed before `since`, here or elsewhere, and so may have trades that do not count."""
+        """The symbols whose positions may be missing some trades.
+
+        They were listed, here or in an earlier partition, before positions were counted.
+        """
         self.changed: dict[str, None] = {}
         """The symbols whose open interest may have changed since the last clock tick. Snapshots omit them."""
 
@@ -49,7 +53,10 @@ class Positions:
         self.since, self.incomplete = cause, dict.fromkeys(listed)
 
     def add(self, symbol: str, participant: str, side: Side, quantity: int, cause: int) -> None:
-        """Add an exact quantity to a fill of the log position `cause`. A bust adds a negative one."""
+        """Change a position by an exact quantity on `side`, for a trade whose cause is at the log position `cause`.
+
+        For a bust, `quantity` is negative. A trade from before `since` was never counted, and is ignored.
+        """
         if self.since is not None and cause >= self.since:
             self.net[symbol][participant] += quantity if side is Side.BUY else -quantity
             self.changed[symbol] = None
@@ -95,7 +102,10 @@ class Positions:
 
 
 def _pack(tables: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, Amount]]:
-    """Sort tables of quantities and drop their zeros, so that the bytes do not depend on what has been looked up."""
+    """Sort tables of quantities and drop their zeros.
+
+    A lookup in a defaultdict adds a zero, which must not change the bytes of a snapshot.
+    """
     packed = {
         key: {name: pack_amount(quantity) for name, quantity in sorted(table.items()) if quantity}
         for key, table in sorted(tables.items())

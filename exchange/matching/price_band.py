@@ -1,21 +1,23 @@
 """An instrument's reference price, and the price band around it (docs/reference/rules.md).
 
 The band stops a mistyped price, or "fat finger", from trading. To do that it must know what the instrument is worth.
-That is the **reference price**, from which price protection and auctions measure too.
+That is the **reference price**. Price protection and auctions measure from it too.
 
 The reference price is normally the last trade price. After news that price is out of date, so the operator can set
-`reference_price` instead. The operator's price lasts until a trade **confirms** it. If any trade could end it, a trade
-with a forgotten order at the old price would undo it. A bust of the confirming trade brings it back.
+`reference_price` instead. The operator's price applies until a trade near it **confirms** it, and the last trade price
+then takes over again. Not every trade confirms it, because a trade with a forgotten order at the old price would then
+undo the operator's change. If the confirming trade is busted, the operator's price applies again.
 
-How far a price may be from the reference price depends on how much that can be trusted. The band has three states:
+The less the reference price can be trusted, the wider the band must be. The band has three states:
 
 - It is **ordinary** while trades keep the reference price current. It has the width `price_band`, and each trade moves
   it.
 - It is **wide** when the market may have moved without a trade: in an auction, and until the first trade after a
-  listing, a halt or a new `reference_price`. It lets an ordinary gap pass, but still stops a mistyped price.
-- It is **held** while an order and the stops that it triggers execute, if the instrument has volatility auctions. The
-  band then limits trades instead of rejecting orders. If each of those trades moved it, a cascade of small steps could
-  go any distance without an auction. So it keeps its limits until the last stop has executed.
+  listing, a halt or a new `reference_price`. It lets a normal price gap pass, but still stops a mistyped price.
+- It is **held** while an order and the stops that it triggers execute, if the instrument has volatility auctions. In
+  such an instrument, the band limits trades instead of rejecting orders. If each of those trades moved the band, a
+  cascade of small steps could go any distance without an auction. So the band stays put until the last stop has
+  executed.
 
 An instrument without `price_band` has a band that stays wide and allows any price. All prices are in ticks.
 """
@@ -41,11 +43,14 @@ class Confirmation(Enum):
     """Whether a trade has confirmed the operator's price."""
 
     NOT_NEEDED = auto()
-    """There is no such price, or it was set before the rule `operator_price_moves_band`. Any trade overrides it."""
+    """There is nothing to confirm, and any trade sets the reference price.
+
+    The operator has set no price, or did so before the rule `operator_price_moves_band` applied.
+    """
     AWAITED = auto()
-    """The operator's price is the reference price, whatever has traded."""
+    """No trade has confirmed the operator's price yet, so that price is the reference price."""
     RECEIVED = auto()
-    """The last trade price is the reference price again."""
+    """A trade has confirmed the operator's price, so the last trade price is the reference price again."""
 
 
 class BandState(Enum):
@@ -62,17 +67,20 @@ ORDINARY, WIDE, HELD = BandState.ORDINARY, BandState.WIDE, BandState.HELD
 
 
 class ReferencePrice:
-    """The last trade price and the operator's price, and which of them counts."""
+    """The last trade price, the operator's price, and the state that says which of the two is the reference price."""
 
     __slots__ = ("confirmation", "confirmed_at", "last_trade_price", "operator_price", "start")
 
     def __init__(self) -> None:
         self.last_trade_price: int | None = None
-        """None until the first trade since the instrument was listed or its units or assets changed."""
+        """The price of the last trade, in ticks.
+
+        It is None until the first trade after the instrument was listed, or after its units or assets changed.
+        """
         self.start = 0
-        """The position from which trades count for `last_trade_price`."""
+        """The log position from which trades count for `last_trade_price`. A bust cannot restore an earlier price."""
         self.operator_price: int | None = None
-        """The instrument's key `reference_price`."""
+        """The price that the operator has set as the instrument's `reference_price`, in ticks."""
         self.confirmation = Confirmation.NOT_NEEDED
         self.confirmed_at = 0
         """The position of the confirming trade. It has a meaning only while the confirmation is RECEIVED."""
@@ -85,7 +93,7 @@ class ReferencePrice:
         return self.last_trade_price or self.operator_price
 
     def set_operator_price(self, price: int | None, rules: Rules) -> None:
-        """Take the key `reference_price` of a listing. Only a changed price needs a new confirmation."""
+        """Store a listing's `reference_price`. If it has changed, a trade must confirm it again."""
         if price != self.operator_price and rules.operator_price_moves_band:
             self.confirmation = Confirmation.NOT_NEEDED if price is None else AWAITED
         self.operator_price = price
@@ -95,7 +103,11 @@ class ReferencePrice:
         self.confirmation, self.confirmed_at = Confirmation.RECEIVED, position
 
     def restate_last_trade(self, position: int, price: int | None) -> None:
-        """Go back to the last trade that stands after a bust or a correction. `price` is None if there is none."""
+        """Reset the last trade price after a bust or a correction.
+
+        `position` and `price` are those of the last trade that is not busted. `price` is None if there is no such
+        trade.
+        """
         self.last_trade_price = price if position >= self.start else None
         if self.confirmation is Confirmation.RECEIVED and position < self.confirmed_at:
             self.confirmation = AWAITED
@@ -109,7 +121,8 @@ class ReferencePrice:
 class PriceBand:
     """The prices from `lowest` to `highest`, which an instrument allows now.
 
-    They are stored because every order is compared with them. So whoever changes what they follow from must `update`.
+    The limits are cached, because every order is compared with them. Call `update` after changing anything that they
+    depend on, such as the reference price or the phase.
     """
 
     __slots__ = (
@@ -134,27 +147,33 @@ class PriceBand:
         self._reference = reference
         self.rules = rules
         self.width_bps = width_bps
-        """That of the ordinary band, in basis points of the reference price. None if the instrument has no band."""
+        """The width of the ordinary band on each side, in basis points of the reference price.
+
+        It is None if the instrument has no band.
+        """
         self.limits_trades = False
-        """Whether the instrument has volatility auctions, so that the band rejects no order."""
+        """Whether the band limits trade prices instead of rejecting orders. That is so with volatility auctions."""
         self.is_in_auction = False
         self.center: int | None = None
         """The trade price that the ordinary band follows. None while the band must stay wide until a trade."""
         self.start = 0
-        """The position from which trades count for `center`."""
+        """The log position from which trades count for `center`. `widen` sets it."""
         self.state = WIDE
         self.lowest, self.highest = ANY_PRICE
         self.published: PublishedBand = None, None
-        """The last published band and auction end. Derived; see `public_bands.py`."""
+        """The band and the auction end as last published. Snapshots omit them; public_bands.py explains why."""
         self.must_republish = False
         self.changed_symbols: dict[str, None] = {}
-        """`Market.changed_bands`, once the instrument is in a market."""
+        """The set to which the band adds its symbol when it may have changed.
+
+        Once the instrument is added to a market, this is `Market.changed_bands`.
+        """
 
     def rejects(self, price: int, side: Side) -> bool:
         """Return whether the band rejects a limit price."""
         if self.limits_trades:
             return False
-        if self.state is WIDE:  # only a price that can cost its owner money
+        if self.state is WIDE:  # the wide band rejects only a bid that is too high or an offer that is too low
             return price > self.highest if side is Side.BUY else price < self.lowest
         return not self.is_in_auction and not self.lowest <= price <= self.highest
 
@@ -186,11 +205,12 @@ class PriceBand:
         assert operator_price is not None
         if self.width_bps is None or maker.position > self.start:
             return self.is_in_wide_limits(maker.price)
-        lowest, highest = find_limits(operator_price, self.width_bps)  # it may have been priced before the news
+        # The resting order may have been priced before the news, so it must be within the ordinary distance.
+        lowest, highest = find_limits(operator_price, self.width_bps)
         return lowest <= maker.price <= highest
 
     def set_width(self, width_bps: int | None, position: int) -> None:
-        """Take the key `price_band` of the listing at a position, after the reference price has taken its key."""
+        """Store the `price_band` of the listing at `position`. Call `ReferencePrice.set_operator_price` first."""
         self.width_bps = width_bps
         if width_bps is None or self.center is None or self._reference.confirmation is AWAITED:
             self.widen(position)
@@ -207,7 +227,8 @@ class PriceBand:
             self.changed_symbols[self._symbol] = None
             return
         self.lowest, self.highest = find_limits(price, self.width_bps)
-        if self.state is WIDE:  # readers can derive only the moves of a band that is ordinary already
+        # Readers of the tape move an ordinary band with each trade themselves, but must be told that it is ordinary.
+        if self.state is WIDE:
             self.state = ORDINARY
             self.changed_symbols[self._symbol] = None
 
@@ -217,7 +238,10 @@ class PriceBand:
         self.update()
 
     def restate_last_trade(self, position: int, price: int | None) -> None:
-        """Follow `ReferencePrice.restate_last_trade`, which must have been called with the same arguments."""
+        """Reset the band after a bust or a correction.
+
+        Call `ReferencePrice.restate_last_trade` first, with the same arguments.
+        """
         counts = self.width_bps is not None and self._reference.confirmation is not AWAITED and position >= self.start
         self.center = price if counts else None
         self.update()
@@ -239,7 +263,11 @@ class PriceBand:
             self.lowest, self.highest = find_limits(self.center, self.width_bps)
 
     def republish(self) -> None:
-        """Have the band published even if it is unchanged, because readers would derive it from the wrong trade."""
+        """Have the band published even if it seems unchanged.
+
+        Readers of the tape center the band on the latest trade. That is wrong after a bust, a correction or a scripted
+        fill.
+        """
         if self.width_bps is not None:
             self.must_republish = True
             self.changed_symbols[self._symbol] = None

@@ -1,7 +1,8 @@
 """Publishes price bands and the ends of auctions on the tape (decision 277).
 
-Whatever may change them adds its symbol to `Market.changed_bands`. They are published at the end of the same input, so
-readers always know those that apply to the next one. A snapshot therefore need not store what has been published.
+Any code that may change a band or an auction's end adds the symbol to `Market.changed_bands`. The changes are published
+at the end of the same input record, so readers always know the values that apply to the next input. Between inputs, the
+published values thus equal the current ones, and a snapshot need not store them.
 """
 
 from exchange.matching.instrument import TradedInstrument
@@ -14,8 +15,12 @@ from exchange.records.trading.bands import AuctionEnd, Band, BandRejects
 
 
 def publish_bands(market: Market, tape: TapeWriter) -> None:
-    """Write a BandSet for each instrument whose band or auction end its readers could not derive."""
-    for symbol in sorted(market.changed_bands):  # the order in which they were added can depend on a restore
+    """Write a BandSet for each instrument whose band or auction end has changed.
+
+    An ordinary band that has only followed a trade needs no record, because readers derive that move from the trade.
+    """
+    # Sort, because the order of insertion can differ in a replica that has restored a snapshot.
+    for symbol in sorted(market.changed_bands):
         instrument = market.instruments[symbol]
         band, current = instrument.band, describe_band(market, instrument)
         if band.must_republish or current != band.published:
@@ -29,7 +34,8 @@ def publish_bands(market: Market, tape: TapeWriter) -> None:
 def describe_band(market: Market, instrument: TradedInstrument) -> PublishedBand:
     """Return the band and the auction end to publish.
 
-    A band that follows trades has the limits 0 here, so that a trade alone does not count as a change.
+    For an ordinary band, both limits are returned as 0. Each trade moves such a band, and that must not count as a
+    change to publish.
     """
     if not market.rules.publishes_band or instrument.phase not in ACCEPTED:
         return None, None
@@ -50,7 +56,8 @@ def _find_auction_end(market: Market, instrument: TradedInstrument) -> AuctionEn
     auction = instrument.auction
     if auction is None or auction.end is None:
         return None
-    # A member that waited for the time limit would be too late if one of these ended the auction first.
+    # A scheduled transition or the contract's closing time can end the auction before its time limit. Publish the
+    # earliest of the three, so that members are not too late.
     transition = MAX_INT if market.schedule is None else market.schedule.period.end
     time = min(auction.end, transition, instrument.terms.closes_at or MAX_INT)
     return AuctionEnd(time, is_extended=auction.is_extended)

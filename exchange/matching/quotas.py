@@ -1,8 +1,10 @@
 """Bounds the records, and so the work and the log bytes, that each participant can cause in a partition (decision 93).
 
-An order pays for its own records when it is entered. A trade always uses up an order or an iceberg's peak, so it has
-been paid for. Lists, searches and refills depend on what other participants do, so each has a separate quota, and none
-of them can get an order rejected.
+An order is charged on entry for its own records, including the one that will end it. Trades need no further charge:
+each ends an order or uses up an iceberg's peak, and both are charged already.
+
+The cost of mass status lists, book searches and iceberg refills depends on what other participants do. Each of these
+therefore has a separate quota, so that it cannot use up the quota for orders.
 """
 
 from enum import IntEnum
@@ -33,14 +35,18 @@ VISITS_PER_RECORD = 20
 
 
 _BURSTS_NS = {work: 4 * SECOND_NS if work is Work.ORDERS else SECOND_NS // 4 for work in Work}
-"""How much of each quota can be saved up.
+"""The burst size of each quota, as the nanoseconds of unused quota that can be saved up.
 
-The gateway spreads a burst of orders over time. A few requests can cause a burst of other work at once, so it is small.
+The burst for orders can be large, because the gateway spreads orders over time. The others are small, because a few
+requests can cause all that work at once.
 """
 
 
 class Usage(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
-    """What has been used of a quota, as the nanoseconds that it takes to earn it back from sequencing time `time`."""
+    """How much of one quota was used at the sequencing time `time`.
+
+    `debt` is the number of nanoseconds that the quota needs to refill completely.
+    """
 
     debt: int
     time: UtcNs
@@ -50,9 +56,9 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """A leaky bucket for each participant and kind of work. `now` is the sequencing time, which may step back."""
 
     records_per_s: int = 0
-    """The limit of that name, or 0 until it is published."""
+    """The rate at which each quota refills. It is 0 until the limit is published, and nothing is throttled then."""
     usage: dict[str, list[Usage]] = {}
-    """By participant, and then by Work."""
+    """Each participant's usage of its quotas, indexed by Work."""
 
     def admit(self, participant: str, work: Work, records: int, now: UtcNs) -> Reject | None:
         """Charge for `records` and return None or, if nothing is left of the quota, return the reject."""
@@ -80,5 +86,5 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     def charge(self, participant: str, work: Work, records: int, now: UtcNs) -> None:
         """Charge for work that has been done, even if it exceeds the quota."""
         if self.records_per_s:
-            self.admit(participant, work, 0, now)  # which brings the usage up to date
+            self.admit(participant, work, 0, now)  # refills the quota for the time that has passed
             self.usage[participant][work].debt += records * SECOND_NS // self.records_per_s

@@ -28,9 +28,9 @@ from exchange.runtime.times import UtcNs
 
 
 def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: TradingDay, now: UtcNs) -> int:
-    """Return how many of a live order's open lots a refused replace lets it keep.
+    """Return how many of a live order's open lots it may keep after a refused cancel/replace. 0 cancels it.
 
-    `wanted` are the attributes that the replace would have given it. They are None if its terms could not be read.
+    `wanted` are the attributes that the replace would have given the order, or None if they could not be converted.
     """
     current = order.attributes
     is_stop = current.order_type in STOP_TYPES
@@ -43,7 +43,7 @@ def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: Tradin
 
 
 def is_retreat(order: Order, wanted: OrderAttributes) -> bool:
-    """Return whether a replace lowers a bid or raises an offer, and adds no quantity."""
+    """Return whether a cancel/replace is a retreat: it lowers a bid or raises an offer, and adds no quantity."""
     return _has_stricter_limit(wanted, order.attributes) and wanted.quantity <= order.attributes.quantity
 
 

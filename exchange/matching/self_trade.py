@@ -1,8 +1,10 @@
 """Self-trade prevention: which resting orders an incoming order may not trade with.
 
-Only the incoming order's mode counts, so two modes never conflict. A group is always within one participant, so that
-no member can cancel another's orders by guessing an ID. The participant's mode is an operator's control. It is
-therefore looked up here and not in the gateway, and applies at once to every session and to waiting stops.
+Only the incoming order's mode counts, so two modes never conflict. A self-trade group is always within one participant,
+so that no member can cancel another's orders by guessing a SelfMatchPreventionID.
+
+The operator can also set a mode for a whole participant, as a risk control. The matcher looks that mode up, and not the
+gateway. A change thus applies at once to every session, and to stops that are already waiting.
 """
 
 from collections.abc import Mapping
@@ -17,7 +19,7 @@ FILL_OR_KILL_LEVELS = 1_000
 """The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
 
 FILL_OR_KILL_ORDERS = 10_000
-"""The maximum number of resting orders that self-trade prevention checks ahead: for FOK, MinQty or an auction."""
+"""The most resting orders that are searched for self-trades before a FOK or MinQty order or a volatility auction."""
 
 
 class Prevention(msgspec.Struct, frozen=True, gc=False):
@@ -38,9 +40,10 @@ class Prevention(msgspec.Struct, frozen=True, gc=False):
 def find_prevention(
     participant: str, attributes: OrderAttributes, participant_modes: Mapping[str, SelfTradeMode]
 ) -> Prevention | None:
-    """Return the prevention of an incoming order, or None if it may trade with its participant's other orders.
+    """Return the self-trade prevention of an incoming order, or None if it has none.
 
-    If the operator has given the participant a mode, an order can choose another one, but its ID exempts no order.
+    If the operator has set a mode for the participant, the group is always all the participant's orders. The order can
+    choose another mode, but its SelfMatchPreventionID does not narrow the group.
     """
     options = attributes.options
     mode = None if options is None else options.self_trade_mode
@@ -54,9 +57,9 @@ def find_prevention(
 def list_own_orders(
     taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
-    """Return the group's orders that an incoming order could reach in an uncross, and the number of orders visited.
+    """Return the orders of its own self-trade group that `taker` could reach in an uncross.
 
-    Each comes with the lots that others have ahead of it.
+    Each order is paired with the lots ahead of it that are outside the group. Also return the number of orders visited.
     """
     own, ahead, visits = [], 0, 0
     for maker in islice(opposite.orders(), max_visits):
@@ -83,7 +86,8 @@ def search_minimum(
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
         if not opposite.is_within(level.price, limit):
             break
-        # A refill goes behind the group's order, so hidden quantity counts only if the taker gets past that order.
+        # An iceberg's refill goes to the back of the level, behind any order of the taker's own group. So hidden
+        # quantity counts only if the taker gets through the whole level.
         hidden, maker = 0, level.next
         while maker is not level:
             if visits == max_visits:

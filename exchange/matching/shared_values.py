@@ -5,15 +5,15 @@ from functools import lru_cache
 from typing import TypeVar
 
 LARGE_ORDERS = 50_000
-"""The live orders of a partition from which sharing saves enough memory to be worth its time."""
+"""The number of live orders in a partition at which sharing starts. Below it, the saving is not worth the time."""
 _RECENT_VALUES = 16_384
 
 _Value = TypeVar("_Value")
 
 
 def create_sharer(prepare: Callable[[_Value], _Value] = lambda value: value) -> Callable[[_Value], _Value]:
-    """Return a function that replaces an immutable value with an equal one that it has returned recently.
+    """Return a function that interns immutable values, with a cache of the most recent ones.
 
-    If there is none, it returns `prepare(value)`, which must equal the value.
+    For a value that is not in the cache, the function caches and returns `prepare(value)`, which must equal the value.
     """
     return lru_cache(_RECENT_VALUES)(prepare)

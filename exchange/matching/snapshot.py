@@ -35,15 +35,18 @@ from exchange.runtime.times import UtcNs
 
 _STATE = "state"
 _CONNECTIONS = "connections"
-"""It counts the clock ticks. As a part of its own, it leaves the state of an idle matcher unchanged."""
+"""The name of the part that holds the ConnectionTracker.
+
+The tracker changes at every clock tick. Keeping it apart leaves the main part of an idle matcher unchanged.
+"""
 _ShareName = Callable[[str], str]
 _NOT_NEEDED: Final = 0
 _AWAITED: Final = None
-"""How a snapshot stores the states of a Confirmation that have no position."""
+"""The values of `BandSnapshot.confirmation` for Confirmation.NOT_NEEDED and Confirmation.AWAITED."""
 
 
 class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
-    """A resting order; see Order."""
+    """The stored form of a live Order, in the book or outside it."""
 
     participant: str
     session: str
@@ -60,7 +63,7 @@ _decode_order = msgspec.msgpack.Decoder(OrderSnapshot).decode
 
 
 class BandSnapshot(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """The state of a band and an auction that the first snapshots lacked; see ReferencePrice, PriceBand and Auction."""
+    """The fields of ReferencePrice, PriceBand and Auction that were added after release 1.4."""
 
     confirmation: int | None = _NOT_NEEDED
     """The position of the trade that confirmed the operator's price, or else `_NOT_NEEDED` or `_AWAITED`."""
@@ -91,9 +94,10 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     band_start: int
     barred: dict[str, int]
     orders: msgspec.Raw
-    """A list of OrderSnapshot: the bids and then the asks, in price-time priority.
+    """An encoded list of OrderSnapshot: the bids and then the asks, in price-time priority.
 
-    They are decoded one at a time. The temporary objects of a whole book would leave its memory fragmented.
+    A restore decodes the orders one at a time. Decoding a whole book at once would create so many temporary objects
+    that the heap would stay fragmented.
     """
     peaks: dict[int, int]
     """The peak of each iceberg in the book, by order position."""
@@ -111,7 +115,10 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
     band: BandSnapshot | msgspec.UnsetType = msgspec.UNSET
-    """Omitted if it has the defaults. Under its own rules, release 1.4 can then restore and audit the snapshot."""
+    """Omitted if all its fields have their defaults, as they do under the rules of release 1.4.
+
+    That release does not know this field, and must still be able to restore and audit the snapshot.
+    """
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -134,12 +141,12 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     kill_switches: list[KillSwitchSet]
     limits: dict[str, ParticipantLimits]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
-    """Those of the older and of the younger generation, for each participant that has any."""
+    """The `amended` totals of the older and of the younger generation, for each participant that has any."""
     schedule: AppliedSchedule | None
     rules: int = FIRST_RULES
-    """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
+    """The value of the last rules record. This field and those below have defaults, because release 1.0 lacks them."""
     connections: ConnectionTracker | None = None
-    """Only in a snapshot of release 1.0."""
+    """Set only in a snapshot of release 1.0. Later releases store the tracker as a separate part."""
     positions: PositionsSnapshot | None = None
     self_trade_modes: dict[str, SelfTradeMode] = {}
     announced: dict[str, ResultAnnounced | PaymentHeld] = {}
@@ -148,7 +155,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     missed_transitions: list[str] = []
     id_aging: AgingState | None = None
     rejected_replaces: dict[str, dict[str, int]] = {}
-    """For each participant that has any."""
+    """`ClOrdIds.rejected_replaces`, for each participant that has any."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -203,7 +210,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)
     market.changed_bands.clear()
-    market.funds.changed.clear()  # restoring the orders has filled it
+    market.funds.changed.clear()  # restoring the orders has marked all their budgets as changed
     market.funds.changed.update(dict.fromkeys(state.changed_budgets))
 
 

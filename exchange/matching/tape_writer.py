@@ -90,7 +90,10 @@ _encode_into = msgspec.msgpack.Encoder().encode_into
 
 
 class Activity:
-    """Counts by symbol since the matcher was created or restored. They affect neither its output nor its snapshot."""
+    """Counts of orders and trades for monitoring, by symbol, since the matcher was created or restored.
+
+    They affect neither its output nor its snapshot.
+    """
 
     def __init__(self) -> None:
         self.orders: defaultdict[str, int] = defaultdict(int)
@@ -111,8 +114,10 @@ class Activity:
 class TapeWriter:
     """Appends tape records to the output of the current input record, in the order of the calls.
 
-    The writer assigns the ordinals, and so the ExecIDs. A response carries the route of its request, and a change to an
-    order carries the order's. A method that can report a terminal order returns the payload, for the ClOrdID history.
+    The writer numbers the reports of each input with ordinals, which become the last part of their ExecIDs. A response
+    carries the reply route of its request, and a report of a change to an order carries the order's route. A method
+    that can write an order's terminal record returns its payload, which the ClOrdID history keeps.
+
     The frequent records are built with positional arguments, which are faster than keywords.
     """
 
@@ -122,7 +127,7 @@ class TapeWriter:
         self._instruments = instruments
         self._buffer = bytearray()
         self._last: TapeRecord | None = None
-        """The record at the end of the outputs, if `end_entry` may revise it."""
+        """The last record written, which `end_entry` may still revise. None if it cannot be revised."""
         self.activity = Activity()
         self.begin(0, 0)
 
@@ -137,9 +142,10 @@ class TapeWriter:
     # Changes to orders
 
     def write_accepted(self, order: Order, request: NewOrder, display: Display | None = None) -> None:
-        """Write an OrderAccepted. Give `display` if the whole order joins the book, in place of calling `end_entry`.
+        """Write an OrderAccepted.
 
-        This runs for every order, so it inlines `_order_fields` and `_append`.
+        If the whole order joins the book at once, pass `display`, and do not call `end_entry`. This runs for every
+        order, so it inlines `_order_fields` and `_append`.
         """
         self._last = record = OrderAccepted(
             self.cause,
@@ -217,7 +223,10 @@ class TapeWriter:
         return payload
 
     def write_late_trade(self, ended: Order, other: Order, units: Units) -> None:
-        """Write a sandbox's Trade of an order that has ended, for all of `other`. Both must include the fill."""
+        """Write a Trade for a sandbox's late fill of the terminal order `ended`, for the whole quantity of `other`.
+
+        Both orders must already include the fill.
+        """
         maker, taker = (
             TradeHalf(
                 participant=it.participant,
@@ -272,7 +281,10 @@ class TapeWriter:
     def write_replaced(
         self, order: Order, requester: Requester, orig_cl_ord_id: str, keeps_priority: bool, enters_anew: bool
     ) -> bytes:
-        """Write an OrderReplaced for an order that has its new attributes. `enters_anew` if it has yet to execute."""
+        """Write an OrderReplaced for an order that already has its new attributes.
+
+        `enters_anew` means that the order has lost its priority, and is about to be matched like a new one.
+        """
         fields = self._order_fields(order, order.leaves)
         display = None if enters_anew else _find_display(order)
         return self._append(
@@ -290,27 +302,28 @@ class TapeWriter:
         self._append(OrderRestated(*self._order_fields(order, order.leaves)))
 
     def write_triggered(self, order: Order) -> None:
-        """Write an OrderTriggered for an order that has its new type."""
+        """Write an OrderTriggered for a stop that has already been turned into a market or limit order."""
         self._append(OrderTriggered(*self._order_fields(order, order.leaves)))
 
     def write_reduced(self, order: Order, is_resting: bool) -> None:
-        """Write an OrderReduced for a resting or incoming order that has its new quantity."""
+        """Write an OrderReduced for an order that self-trade prevention has just decremented."""
         display = _find_display(order) if is_resting else None
         self._append(OrderReduced(*self._order_fields(order, order.leaves), display=display))
 
     def write_capped(self, order: Order) -> None:
-        """Write an OrderCapped for an order outside the book that has its new quantity."""
+        """Write an OrderCapped for an order outside the book that has just been reduced because of `max_notional`."""
         self._append(OrderCapped(*self._order_fields(order, order.leaves), ends_event=True))
 
     def write_restricted(self, order: Order) -> None:
-        """Write an OrderRestricted for a live order that has its new quantity."""
+        """Write an OrderRestricted for a live order that a refused cancel/replace has just reduced."""
         fields = self._order_fields(order, order.leaves)
         self._append(OrderRestricted(*fields, display=_find_display(order), ends_event=True))
 
     def end_entry(self, order: Order) -> None:
-        """End the event of an incoming order that stays live, and state what it displays.
+        """End the tape event of an incoming order that stays live, and state what the order displays.
 
-        The last record is revised if it is about this order. An additional record would burden every reader.
+        If the last record is about this order, it is encoded again with that information. An additional record would be
+        extra work for every reader of the tape.
         """
         last, display = self._last, _find_display(order)
         if isinstance(last, OrderChange) and last.order_position == order.position:
@@ -415,7 +428,7 @@ class TapeWriter:
     def write_mass_response(
         self, source: OrderSource, request: MassRequest, orders: int, reject: Reject | None
     ) -> None:
-        """Write the MassCanceled or MassStatusReported that follows the reports on `orders` orders."""
+        """Write the MassCanceled or MassStatusReported that ends a mass request. `orders` is the number it affected."""
         schema = MassCanceled if isinstance(request, MassCancel) else MassStatusReported
         record = schema(
             *self._response_fields(source, request),
@@ -479,11 +492,11 @@ class TapeWriter:
         self._append(record)
 
     def write_trade_amended(self, record: TradeAmended) -> None:
-        """Write a TradeAmended, which is the first output of its cause."""
+        """Write a TradeAmended. Its ordinal is 0, so it must be the first report of the current input."""
         self._append(record, 2)
 
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
-        """Write the KillSwitchChanged that follows the cancels of `orders` orders."""
+        """Write a KillSwitchChanged. `orders` is the number of orders that the switch has just canceled."""
         self._append(KillSwitchChanged(*self._header(), command.scope, command.name, command.active, orders))
 
     def write_scripted_message(self, step: SendMessage) -> None:
@@ -542,7 +555,7 @@ class TapeWriter:
         self._append(record)
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
-        # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.
+        # Avoid `encode`. Its bytes have up to 50% spare capacity, which would waste memory in the ClOrdID history.
         _encode_into(record, self._buffer)
         payload = b"" + self._buffer  # faster than calling `bytes`
         self._outputs.append((self._destination, payload))

@@ -36,10 +36,10 @@ class TradeHistory:
         self._amendments: dict[TradeKey, TradeAmended] = {}
         """Oldest amendment first."""
         self._final_prices: dict[str, TradePrice] = {}
-        """By symbol, the last trade that stands among those that the window has dropped."""
+        """By symbol, the last trade that has left the window and is not busted."""
 
     def is_too_old(self, key: TradeKey) -> bool:
-        """Return whether a trade with this key would precede the window."""
+        """Return whether a trade with this key would be older than the window of remembered trades."""
         forgotten = self.window.last_forgotten
         return forgotten is not None and key <= forgotten
 
@@ -56,7 +56,7 @@ class TradeHistory:
         return max(chain(last_trade, amendments), key=attrgetter("cause"))
 
     def find_last_price(self, symbol: str) -> TradePrice | None:
-        """Return an instrument's last trade that stands, or None. This scans the window back to that trade."""
+        """Return an instrument's last trade that is not busted, or None. This scans the window back to that trade."""
         prices = map(self._read_price, self.window.select(symbol))
         return next(filter(None, prices), self._final_prices.get(symbol))
 
@@ -77,7 +77,7 @@ class TradeHistory:
         self._amendments[key] = amended
 
     def state(self) -> TradeHistorySnapshot:
-        """Return the snapshot state that is not in a page."""
+        """Return the state for a snapshot, except for the window's closed pages, which are separate parts."""
         return TradeHistorySnapshot(self.window.state(), list(self._amendments.values()), self._final_prices)
 
     def restore(self, state: TradeHistorySnapshot, parts: Mapping[str, bytes]) -> None:
@@ -98,7 +98,8 @@ class TradeHistory:
             if symbol not in last_prices and (price := self._read_price(payload)):
                 last_prices[symbol] = price
         self._final_prices |= last_prices
-        # An amendment holds the totals of its orders, so it is needed until every earlier trade has been dropped.
+        # An amendment has the latest totals of its two orders, which `find_last_report` may need for any earlier trade.
+        # So it is kept until all the trades before it have left the window.
         amendments, (last_cause, _) = self._amendments, _read_key(page.entries[-1])
         for old in list(takewhile(lambda key: amendments[key].cause < last_cause, amendments)):
             del amendments[old]

@@ -29,7 +29,7 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
             self._schedule(now)
 
     def set_back(self, now: UtcNs) -> None:
-        """Return to the trading day that contains `now`, to which venue time was set back."""
+        """Return to the trading day that contains `now`, after venue time has been set back to `now`."""
         self.carried = None
         self._schedule(now)
 

@@ -1,12 +1,12 @@
 """Volatility auctions: an order that could trade outside the price band starts an auction instead (decision 95).
 
-An auction stops continuous trading for everyone, so only an order that can stay for the uncross starts one. That order
-can still be canceled, because the kill switch and cancel on disconnect rely on that. A member that abuses this is
-barred from starting another.
+An auction stops continuous trading for everyone. So an order may start one only if it can stay until the uncross. The
+order can still be canceled, because the kill switch and cancel on disconnect must always work. A member could abuse
+this by starting an auction and then withdrawing. It is then **barred** from starting another.
 
-Such an instrument accepts any limit price, so an auction can reach a price far outside the band. That is either news or
-a mistake, and only the members know which. The auction is therefore extended for them to respond, but only once, so
-that a real move gets through and no member can keep the market from opening.
+An instrument with volatility auctions accepts any limit price, so an auction can reach a price far outside the band.
+That is either news or a mistake, and only the members know which. The auction is therefore extended, to let them
+respond. It is extended only once, so that a real move gets through and no member can keep the market from opening.
 """
 
 from exchange.matching.instrument import Auction, Starter, TradedInstrument
@@ -20,7 +20,10 @@ from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:
-    """Return a limit in ticks, no better than `limit`, with which an order trades only within the price band."""
+    """Return `limit`, in ticks, tightened so that an order trades only within the price band.
+
+    If the best opposite price is outside the band, return a limit that matches nothing.
+    """
     best, lowest, highest = opposite.best(), instrument.band.lowest, instrument.band.highest
     is_buy = opposite is instrument.book.asks
     if best is not None and not lowest <= best <= highest:
@@ -43,7 +46,8 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
     """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
     end = _find_end(instrument, tape.now)
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
-    # A resting order through the band is the cause, because it makes orders at ordinary prices start an auction.
+    # If the resting order is through the band, blame that order. It makes even a normally priced order start an
+    # auction.
     cause = maker if instrument.band.is_crossed_by(maker) else order
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
     assert instrument.auction is not None
@@ -53,7 +57,10 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
 
 
 def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
-    """Postpone an uncross that `next_phase` needs. Return False if it has been postponed before, or no time is left."""
+    """Extend an auction, instead of uncrossing it and entering `next_phase`.
+
+    Return False if it has been extended before, or if no time is left for an extension.
+    """
     auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
     if auction.is_extended or end <= tape.now:
         return False
@@ -75,22 +82,24 @@ def restart_extensions(market: Market, now: UtcNs) -> None:
 
 
 def _find_extension_end(market: Market, instrument: TradedInstrument, now: UtcNs) -> UtcNs:
-    # Orders expire and contracts close before an uncross, so a clock tick must end the auction before either is due.
+    # End the extension two clock ticks before the day end or the closing time. If one tick found both due, it would
+    # expire the orders or close the contract first, and they would miss the uncross.
     margin_ns = 2 * market.connections.tick_interval_ms * MILLISECOND_NS
     deadlines = market.day.next_end, instrument.terms.closes_at
     return min([_find_end(instrument, now), *(it - margin_ns for it in deadlines if it is not None)])
 
 
 def note_replace(auction: Auction, order: Order) -> None:
-    """Record a replace of the order that caused the current auction, which counts as withdrawing it."""
+    """Note if the order that caused the current auction is replaced. For a bar, that counts as withdrawing it."""
     if auction.starter and auction.starter.position == order.position:
         auction.starter.was_replaced = True
 
 
 def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: bool) -> None:
-    """After the trades of an uncross, lift all bars, or bar the participant that interrupted trading for nothing.
+    """Update the barred participants after the trades of an uncross.
 
-    `has_two_parties` is whether any of the trades was between different participants.
+    `has_two_parties` says whether any trade was between different participants. If so, all bars are lifted. If not, the
+    participant that caused the auction is barred, provided that it withdrew its order or met its own.
     """
     if has_two_parties:
         instrument.barred.clear()
@@ -107,7 +116,8 @@ def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order
         return False
     if options is not None and options.expire_time:
         return end < options.expire_time
-    if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
+    # A scheduled transition, such as the close, may end the auction sooner. The order need only last until then.
+    if market.schedule is not None:
         end = min(end, market.schedule.period.end)
     if options is not None and options.expire_date:
         return market.day.find_date(end) <= options.expire_date

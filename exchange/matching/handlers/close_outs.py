@@ -1,10 +1,11 @@
 """Enters the operator's IOC order for an overdrawn participant (docs/internals/credit.md, close-outs).
 
-Only the ledger knows that a participant is overdrawn, and what it holds. The operator service has read both, so the
-matcher checks that this reading still stands: it is recent, the account is blocked here, and no trade has changed it.
+Only the ledger knows whether a participant is overdrawn, and what it holds. The operator service reads the balances
+from the ledger before it sends the command. The matcher checks that they are still valid: they were read recently, the
+account is blocked in this partition, and the participant has not traded since.
 
-The order then takes the place of a member's order in the book, so the phase, the band and the venue's kill switch
-apply to it. What only restrains the member does not apply: its kill switch, its limits and its empty budgets.
+The order then trades like a member's order, so the phase, the band and the venue's kill switch apply to it. Controls on
+the member itself do not apply: its own kill switch, its limits and its empty budgets.
 """
 
 from fractions import Fraction
@@ -66,7 +67,7 @@ class CloseOutHandler:
         return None
 
     def _check_reading(self, command: CloseOut) -> Reject | None:
-        """Return a reject unless what the operator service has read from the ledger still stands."""
+        """Return a reject if the balances that the operator service read from the ledger may be out of date."""
         market, name = self._market, command.participant
         credit = market.credit.get(name)
         if credit is None:
@@ -100,7 +101,11 @@ class CloseOutHandler:
         return reject
 
     def _check_position(self, name: str, attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
-        """Check a collateralized position, because a new one would lack collateral. Only the ledger knows others."""
+        """Return a reject if the order exceeds the position that it closes in a collateralized contract.
+
+        The excess would open a new position without collateral. In other instruments, only the ledger knows what the
+        participant holds, so the matcher cannot check it.
+        """
         if instrument.max_price is None:
             return None
         position = self._market.positions.net[instrument.symbol].get(name, 0)
@@ -111,13 +116,13 @@ class CloseOutHandler:
     def _check_cost(
         self, command: CloseOut, attributes: OrderAttributes, instrument: TradedInstrument
     ) -> Reject | None:
-        """Return a reject if a buy could take more cash than is available. A sale always adds more than its fee."""
+        """Return a reject if a buy could cost more cash than is available. A sale's proceeds always cover its fee."""
         if attributes.side is not Side.BUY:
             return None
         funds, name, price = self._market.funds, command.participant, attributes.price or 0
         if instrument.max_price is None:
             cost = funds.find_cost(name, attributes, price, attributes.quantity)
-        else:  # what the released collateral does not pay
+        else:  # the buy releases collateral, so only the cost beyond that needs cash
             cost = funds.collateral.find_claim(name, attributes, price, attributes.quantity).at_max
         if cost <= Fraction(command.cash) * to_exact(1, 0):
             return None
@@ -129,7 +134,8 @@ class CloseOutHandler:
     def _execute(self, command: CloseOut, attributes: OrderAttributes, instrument: TradedInstrument) -> None:
         name, position = command.participant, self._tape.cause
         cl_ord_id = f"CLOSE-OUT-{format_order_id(self._partition, position)}"
-        while self._market.participants[name].is_used(cl_ord_id):  # a member must not prevent the order
+        # The member could have used this ClOrdID on purpose, to block the close-out.
+        while self._market.participants[name].is_used(cl_ord_id):
             cl_ord_id += "+"
         order = Order(name, command.session, b"", position, cl_ord_id, attributes)
         with self._credit.bypass_budget(name, attributes):

@@ -34,7 +34,8 @@ class ConnectionStateHandler:
             case SessionDisconnected():
                 tracker.on_disconnected(participant, session, record)
             case DisconnectCompleted():
-                # Use the gateway's time: requests that the member sent while this partition was down are not stale.
+                # Date the cancel by the gateway's time. This partition may have been down since then, and the requests
+                # that the member sent meanwhile must not count as sent before the cancel, which would make them stale.
                 if disconnect := tracker.complete(participant, session, record, min(event_time, self._tape.now)):
                     self._cancel_orders([disconnect])
         self._report(participant, session)

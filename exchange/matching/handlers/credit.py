@@ -77,18 +77,19 @@ class CreditHandler:
     def check(
         self, participant: str, attributes: OrderAttributes, position: int, replaced: Order | None = None
     ) -> Reject | Wait | None:
-        """Check the funds for a valid request of a credit-checked participant.
+        """Check the funds for a valid order or cancel/replace of a credit-checked participant.
 
-        Return None if it can execute now, MUST_WAIT if the caller must park it, or the reject. It is rejected if the
-        ledger, asked after the request arrived, has no more free funds.
+        Return None if the request can execute now, MUST_WAIT if the caller must park it, or else a reject. A lack of
+        funds leads to a reject only once the ledger has been asked after the request arrived, and has no more free
+        funds.
 
-        `position` is that of the request, and `replaced` the live order that would get these attributes.
+        `position` is the request's log position. For a replace, `replaced` is the live order that it changes.
         """
         credit = self._funds.credit[participant]
         if credit.is_suspended:
             return _SUSPENDED
         if replaced is not None and replaced.keeps_priority(attributes):
-            return None  # it needs no more funds and takes no new place in the book
+            return None  # this replace needs no more funds, and takes no new place in the book
         instrument = self._market.instruments[attributes.symbol]
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
         asset = find_spent_asset(instrument, attributes.side)
@@ -120,7 +121,11 @@ class CreditHandler:
         return None if least <= available else _build_reject(budget, asset, least, available)
 
     def _may_overtake(self, replaced: Order | None, attributes: OrderAttributes) -> bool:
-        """Return whether a request need not wait behind others. A retreat's order would trade at its old price."""
+        """Return whether a request may go ahead of its participant's parked requests.
+
+        Only a retreat may: a cancel/replace that lowers a bid or raises an offer. If it waited, its order could still
+        trade at the price that the member wants to leave.
+        """
         return (
             replaced is not None
             and self._market.rules.retreat_overtakes_waiting_orders
@@ -134,9 +139,9 @@ class CreditHandler:
         if credit is None or not self._market.rules.triggered_stop_waits_for_funds:
             return False
         if attributes.order_type != STOP or attributes.side is not _BUY or instrument.auction is not None:
-            return False  # its reservation covers all that it can spend now
+            return False  # the stop's reservation covers all that it can spend now
         if instrument.max_price is not None:
-            return False  # it has reserved its worst case
+            return False  # in a collateralized contract, a stop has reserved its worst case
         if credit.parked_stops and order.position != next(iter(credit.parked_stops)):
             return True
         budget, bound = self._funds.find_budget(participant, attributes), order.price or None
@@ -153,10 +158,10 @@ class CreditHandler:
     def _find_needs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int]:
-        """Return two amounts of cash for an order in a collateralized contract: the least and the most that it needs.
+        """Return the least and the most cash that an order in a collateralized contract needs.
 
-        It is rejected without the least. The two differ only for a market order that meets the book at once, because
-        that trades for as long as its cash lasts.
+        The order is rejected if the least is not available. The two amounts differ only for a market order that matches
+        at once, because such an order trades for as long as its cash lasts.
         """
         collateral, instrument = self._funds.collateral, self._market.instruments[attributes.symbol]
         overdue = find_overdue_fees(self._market, participant, instrument)
@@ -185,7 +190,7 @@ class CreditHandler:
     ) -> tuple[int, int | None]:
         """Return the least and the most funds that an order needs.
 
-        It is rejected without the least. The most is None if the order could use any amount.
+        The order is rejected if the least is not available. The most is None if the order could use any amount.
         """
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
@@ -213,7 +218,7 @@ class CreditHandler:
         has_auctions = bool(instrument.volatility_auction_s)
         is_offer_through_band = has_auctions and best_offer < instrument.band.lowest
         if has_auctions and bound is not None and (bound > instrument.band.highest or is_offer_through_band):
-            price = bound  # it may start an auction, in which it reserves at its bound
+            price = bound  # the order may start an auction, where it would reserve funds at its bound
         elif is_offer_through_band or self._may_pass_offers(participant, attributes):
             price = highest_offer if bound is None else min(bound, highest_offer)
         else:
@@ -224,7 +229,7 @@ class CreditHandler:
         """Return whether self-trade prevention may make a market buy need funds for more than the best offers."""
         prevention = find_prevention(participant, attributes, self._market.self_trade_modes)
         if prevention is not None and find_minimum(attributes):
-            return True  # its whole minimum must be covered at the worst price
+            return True  # the budget must cover the whole FOK or MinQty minimum at the worst price
         if prevention is None or prevention.mode is not SelfTradeMode.CANCEL_OLDEST:
             return False
         own_orders = self._market.participants[participant].group_live_orders()
@@ -241,12 +246,15 @@ class CreditHandler:
         return None
 
     def check_release(self, credit: Credit, parked: ParkedRequest, block: BlockOrders | None) -> Reject | None:
-        """Return a reject if a parked request must fail even with enough funds: it is suspended, blocked or late."""
+        """Return a reject if a parked request must fail even with enough funds.
+
+        That is so if the budgets are suspended, the ledger has blocked the account, or the request has waited too long.
+        """
         if credit.is_suspended:
             return _SUSPENDED
         if block is not None and parked.position <= block.request:
             return Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail)
-        return self.check_wait(parked.time)  # the market may have moved, so funds would come too late
+        return self.check_wait(parked.time)  # after a long wait, the market may have moved
 
     def check_wait(self, since: UtcNs) -> Reject | None:
         """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
@@ -291,12 +299,12 @@ class CreditHandler:
     def reset(self, participant: str) -> None:
         """Start a participant's budgets afresh, here and in the ledger.
 
-        The caller must first suspend a credit-checked participant.
+        If the participant is credit-checked, the caller must `suspend` it first.
         """
         if participant in self._funds.credit:
             self._close_budgets(participant)
             self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
-        else:  # the ledger may have missed the end of its check
+        else:  # the ledger may have missed the BudgetsClosed from when the check was turned off
             self._tape.write_budget_report(BudgetsClosed(participant))
         for instrument in self._market.instruments.values():
             if instrument.max_price is not None and instrument.phase is not TradingPhase.DELISTED:
@@ -304,10 +312,11 @@ class CreditHandler:
 
     @contextmanager
     def bypass_budget(self, participant: str, attributes: OrderAttributes) -> Iterator[None]:
-        """Let a close-out of a blocked participant fill without funds in its budget.
+        """Let the close-out of a blocked participant trade, although its budget is empty.
 
-        The ledger deducts fills only from a budget that it knows, so that is requested first. What the fills add to the
-        budget is returned at once, or the participant could spend it before the ledger has taken the debt from it.
+        Before the order, request a budget of 0, because the ledger deducts fills only from a budget that it knows.
+        After the order, return whatever its fills have added to the budget. The participant could otherwise spend these
+        proceeds before the ledger has used them to pay the debt.
         """
         budget = self._funds.find_budget(participant, attributes)
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
@@ -322,14 +331,20 @@ class CreditHandler:
         self._tape.write_budget_report(PositionReported(participant, symbol, pack_amount(position)))
 
     def follow_position(self, participant: str, symbol: str) -> None:
-        """Reserve a participant's orders again after a bust has changed its position, and request what they lack."""
+        """Recompute a participant's reservation in a contract after a bust or a move has changed its position.
+
+        If the budget no longer covers the reservation, request the difference.
+        """
         credit = self._funds.credit.get(participant)
         if credit is not None and symbol in credit.exposures:
             self._funds.collateral.follow_position(participant, symbol)
             self._request_deficit(participant, self._market.instruments[symbol].quote_asset)
 
     def list_affected(self, payload: bytes) -> list[str]:
-        """Return the checked participants that a quarantined instruction may concern: all, if it is unreadable."""
+        """Return the credit-checked participants that a quarantined ledger instruction may concern.
+
+        If the instruction is unreadable, return all of them.
+        """
         record = try_decode(decode_relayed_effect, payload)
         if isinstance(record, PositionConverted):
             return []  # it changes no budget
@@ -344,7 +359,7 @@ class CreditHandler:
         return ended
 
     def reprice(self, orders: Iterable[Order]) -> None:
-        """Reserve live orders again after their cost has changed, and request any funds that they lack."""
+        """Recompute the reservations of live orders after their cost has changed, and request any missing funds."""
         funds = self._funds
         affected = sorted((each for each in orders if not self._market.is_parked(each)), key=attrgetter("position"))
         if not affected:
@@ -385,7 +400,7 @@ class CreditHandler:
         return None
 
     def on_tick(self) -> None:
-        """Report the reservations that have changed, and request funds for market buys that cannot wait for them."""
+        """Report changed reservations to the ledger, and request funds in advance for the market buys of auctions."""
         if self._funds.credit:
             for instrument in self._market.instruments.values():
                 auction = instrument.auction
@@ -396,7 +411,9 @@ class CreditHandler:
             budget = credit.budgets[asset]
             self._tape.write_budget_report(BudgetReturned(participant, asset, 0, pack_amount(budget.reserved), 0))
             self._request_deficit(participant, asset)
-            if credit.estimates and not budget.unused:  # a recall has left its market buys nothing for a higher price
+            # A recall has taken the unused budget. Ask for funds again, because the participant's waiting market buys
+            # may cost more than their estimates.
+            if credit.estimates and not budget.unused:
                 self._request(participant, asset, 0)
         self._funds.changed.clear()
 
@@ -455,7 +472,10 @@ class CreditHandler:
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
     def _cancel_collateralized(self, participant: str) -> None:
-        """Cancel the orders in collateralized contracts, which require the check. Parked ones are rejected later."""
+        """Cancel a participant's orders in collateralized contracts, because its credit check is being turned off.
+
+        Its parked orders are rejected later, when they are released.
+        """
         market = self._market
         for _, order in sorted(market.participants[participant].live_positions.items()):
             if market.instruments[order.attributes.symbol].max_price is not None and not market.is_parked(order):

@@ -30,8 +30,9 @@ from exchange.records.trading.trade_tape import CancelReason
 class ListingHandler:
     """Applies listings by the rules of exchange.records.trading.reference_data.
 
-    Every record has a response on the tape, after the cancels that it causes. Decoders that read the tape therefore see
-    each order and trade before the change of its units. The exception is a first listing that does not start halted.
+    Each change of a listing is written to the tape, after the cancels that it causes. A reader of the tape therefore
+    sees every order and trade in the old tick and lot size before it sees the new ones. The one exception is a first
+    listing that does not start halted: readers take it from the reference data.
     """
 
     def __init__(
@@ -50,14 +51,15 @@ class ListingHandler:
         if instrument is None or instrument.phase is TradingPhase.DELISTED:
             self._list(instrument, record.instrument, record.halted)
         else:
-            self._phases.follow_terms(instrument)  # a closing time that has passed applies, even if no tick has come
+            # First apply a closing time that has passed, even if no clock tick has done so yet.
+            self._phases.follow_terms(instrument)
             self._change(instrument, record.instrument)
         instrument = self._market.instruments[record.instrument.symbol]
         instrument.quote_scale = record.quote_scale
         self._market.count_open_lots(instrument)
         if self._market.rules.publishes_contract_terms:
             terms = read_terms(record.instrument)
-            if is_silent:  # market data takes these from the listing itself
+            if is_silent:  # market data takes the first terms from the listing, so they need no tape record
                 instrument.terms, instrument.open_interest = terms, "0" if terms.cash_settled else None
             self._set_terms(instrument, terms)
             self._publish_open_interest(instrument)
@@ -75,7 +77,7 @@ class ListingHandler:
         instrument = self._market.instruments.get(record.symbol)
         if instrument is not None and instrument.phase is not TradingPhase.DELISTED:
             self._set_terms(instrument, structs.replace(instrument.terms, announced_price=None, settles_at=None))
-            # It still trades if the announcement has never reached this partition.
+            # If the announcement never reached this partition, the contract is still trading and must be halted here.
             if not instrument.has_ended and instrument.phase is not TradingPhase.HALTED:
                 self._phases.halt(instrument, was_pending=False)
 
@@ -88,7 +90,11 @@ class ListingHandler:
         changed.clear()
 
     def on_delisted(self, record: InstrumentDelisted) -> None:
-        """Delist an instrument, or repeat its settlement. Reject any other record if it is not listed."""
+        """Delist an instrument, and settle it if the record has a settlement price.
+
+        If the instrument is not listed, the record is rejected, unless it repeats the settlement of a delisted
+        contract.
+        """
         instrument = self._market.instruments.get(record.symbol)
         if instrument is None or (instrument.phase is TradingPhase.DELISTED and not record.repeats):
             reason = RejectReason.UNKNOWN_SYMBOL if instrument is None else RejectReason.INSTRUMENT_DELISTED
@@ -110,7 +116,7 @@ class ListingHandler:
                 self._publish_open_interest(instrument)
 
     def on_moved_orders(self, payload: bytes) -> None:
-        """Take the ClOrdIDs or the positions that an instrument brings, or reject a malformed record."""
+        """Take over the ClOrdIDs or the positions of an instrument that moves here, or reject a malformed record."""
         market, record = self._market, try_decode(moved_orders.decode_moved_orders, payload)
         if isinstance(record, PositionsMoved) and market.positions.since is not None:
             market.positions.changed[record.symbol] = None
@@ -129,7 +135,10 @@ class ListingHandler:
             self._tape.write_input_rejected(moved_orders.STREAM)
 
     def _set_terms(self, instrument: TradedInstrument, terms: Terms) -> None:
-        """Give an instrument these terms and any announced result, follow them, and publish them if they are new."""
+        """Set an instrument's terms, including any announced result, and publish them if they have changed.
+
+        The new terms may end trading in the instrument, or halt it; see `PhaseHandler.follow_terms`.
+        """
         if (result := self._market.announced.get(instrument.symbol)) is not None:
             settles_at = None if isinstance(result, PaymentHeld) else result.settles_at
             terms = structs.replace(terms, announced_price=result.price, settles_at=settles_at)

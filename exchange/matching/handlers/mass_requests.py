@@ -38,10 +38,11 @@ class MassRequestHandler:
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
-        """List the selected orders within `scope`, or reject the request. Its ID may be reused."""
+        """List the selected orders within `scope`, or reject the request. It consumes no ClOrdID."""
         quotas, payer, now = self._market.quotas, request.payer or source.participant, self._tape.now
         reject = self._validate(source, request)
-        if reject is None and request.scope != MassScope.AT_LOGON:  # a member cannot retry that; the gateway paces it
+        # The list at Logon is never throttled, because the member cannot retry it. The gateway paces it instead.
+        if reject is None and request.scope != MassScope.AT_LOGON:
             reject = quotas.admit(payer, Work.LISTS, 1, now)
         orders = []
         if reject is None:
@@ -63,7 +64,10 @@ class MassRequestHandler:
         return None
 
     def _select(self, source: OrderSource, request: MassRequest) -> list[Order]:
-        """Return the live orders that pass the filters, unsorted. SELL includes short sales, but not the reverse."""
+        """Return the live orders that pass the request's filters, unsorted.
+
+        The side SELL also selects short sales. A short-sale side selects only the orders with exactly that side.
+        """
         groups = self._market.participants[source.participant].group_live_orders()
         return [
             order

@@ -1,4 +1,4 @@
-"""Handles the commands of the `operator` stream: phases, cancels, kill switches, busts and corrections."""
+"""Handles the operator's commands: phases, halts, cancels, kill switches, busts and corrections."""
 
 from fractions import Fraction
 
@@ -56,7 +56,7 @@ class OperatorHandler:
                 self._close_after_loss()
 
     def _close_after_loss(self) -> None:
-        """Halt every instrument and cancel every order, because the lost records may have filled or canceled it."""
+        """Halt every instrument and cancel every order after a data loss. The lost records may have ended any order."""
         self._market.connections.lost_at = self._tape.now
         for instrument in self._market.instruments.values():
             if instrument.phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
@@ -130,10 +130,10 @@ def _allows_trading(command: InstrumentHalted | InstrumentResumed | PhaseSet) ->
 
 
 class AmendmentHandler:
-    """Changes the totals of a trade's two orders, their positions and the last trade price.
+    """Applies busts and corrections. They change the totals of both orders, the positions and the last trade price.
 
-    Books, budgets and stops do not change. The reservation of orders in a collateralized contract follows the position.
-    Only a sandbox's scripted order gets the busted quantity back, as in the order state matrices of FIX 4.4.
+    Books, budgets and stops do not change. In a collateralized contract, the reservations are recomputed for the new
+    positions. Only a sandbox's scripted order gets the busted quantity back, as in the order state matrices of FIX 4.4.
     """
 
     def __init__(
@@ -146,7 +146,10 @@ class AmendmentHandler:
         self._tape = tape
 
     def on_command(self, command: AmendTrade, scripted_status: OrdStatus | None = None) -> None:
-        """Write a TradeAmended or a CommandRejected. A scripted order that is live again gets `scripted_status`."""
+        """Apply a bust or correction, and write a TradeAmended or a CommandRejected.
+
+        If the busted quantity is returned to a sandbox's scripted order, that order gets the status `scripted_status`.
+        """
         if reject := self._try_amend(command, scripted_status):
             self._tape.write_command_rejected(reject.reason, reject.detail)
 
@@ -207,7 +210,8 @@ class AmendmentHandler:
         change = -removed * find_lot_quantity(trade.units)
         for half in (trade.maker, trade.taker):
             self._market.positions.add(trade.symbol, half.participant, half.attributes.side, change, trade.cause)
-        for half in (trade.maker, trade.taker):  # only now, because the two changes of a self-trade cancel out
+        # Recompute reservations only after both positions have changed. In a self-trade, the two changes cancel out.
+        for half in (trade.maker, trade.taker):
             self._credit.follow_position(half.participant, trade.symbol)
         cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)
         self._market.instruments[trade.symbol].restate_last_trade(cause, last_price)
@@ -247,7 +251,11 @@ class AmendmentHandler:
         return state, status
 
     def _can_reopen(self, target: ResolvedOrder) -> bool:
-        """Return whether an order is live, or is filled, still remembered and valid for its instrument."""
+        """Return whether a scripted order can take back busted lots.
+
+        A live order can. So can a filled order that is still remembered, if its instrument still trades with the same
+        units.
+        """
         order, instrument = target.order, self._market.instruments[target.order.attributes.symbol]
         return target.terminal_status is None or (
             target.terminal_status is OrdStatus.FILLED
@@ -262,14 +270,20 @@ class AmendmentHandler:
 
 
 def _add_fee(half: TradeHalf, latest: TradeHalf, price: int, lots: int, units: Units) -> TradeHalf:
-    """Give one side of a correction its fee at the fill's rate and basis, and one side of a bust the fee to reverse."""
+    """Return one side of a bust or correction with its fee filled in.
+
+    A correction has a new fee, at the rate of the original fill. A bust has the old fee, for the ledger to reverse.
+    """
     if (fee := latest.fee) is None or not lots:
         return structs.replace(half, fee=fee)
     return structs.replace(half, fee=compute_fee(fee.rate, price, lots, units, fee.asset, fee.decimals))
 
 
 def _check_price(price: str, instrument: TradedInstrument) -> Reject | None:
-    """Return a reject if a correction's price is above the contract's maximum. The tick size may have changed."""
+    """Return a reject if a correction's price is above the contract's `max_price`.
+
+    The prices are compared as decimals and not in ticks, because the tick size may have changed since the trade.
+    """
     tick, decimals, _, _ = instrument.units
     if instrument.max_price is None or Fraction(price) * 10**decimals <= instrument.max_price * tick:
         return None
@@ -278,7 +292,7 @@ def _check_price(price: str, instrument: TradedInstrument) -> Reject | None:
 
 
 def _convert_terms(command: AmendTrade, units: Units, old_price: int, old_quantity: int) -> tuple[int, int] | Reject:
-    """Return the new price in ticks and quantity in lots, or why the command's are invalid."""
+    """Return the corrected price in ticks and quantity in lots, or a reject if the command's values are invalid."""
     tick, tick_decimals, lot, lot_decimals = units
     price = old_price if command.price is None else Fraction(command.price) * Fraction(10**tick_decimals, tick)
     quantity = (

@@ -1,7 +1,7 @@
-"""Handles the requests about one order: new orders, cancels, replaces and status requests.
+"""Handles the requests about one order: new orders, cancels, cancel/replaces and status requests.
 
-Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported. A limit on
-orders belongs in order_limits.py, which new orders and replaces share.
+Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported. Add a new limit
+on orders to order_limits.py, so that it applies to both new orders and replaces.
 """
 
 from typing import NamedTuple, TypeVar
@@ -102,8 +102,11 @@ class OrdersInScope(NamedTuple):
 class OrderHandler:
     """Validates the requests that enter, change or ask about one order.
 
-    `delay_ns` is the time from the gateway's receipt of a request to its sequencing. `stale` is whether it
-    is a resent request that is too old to execute. `parked` is given when a request that has waited is handled again.
+    Several methods share these parameters:
+
+    - `delay_ns` is the time from the gateway's receipt of the request to its sequencing.
+    - `stale` is true for a resent request that is too old to execute.
+    - `parked` is given when a request is handled again after it has waited for funds.
     """
 
     def __init__(
@@ -173,7 +176,9 @@ class OrderHandler:
         if target is None:
             request, target = _follow_rejected_replace(source.ids, request)
         elif source.ids is not None and request.orig_cl_ord_id in source.ids.parked_replaces:
-            request = structs.replace(request, order_position=target.order.position)  # that ID is not superseded
+            # The cancel names a replace that waits for funds. Identify the order by its position, so that the cancel is
+            # not rejected for using a superseded ClOrdID.
+            request = structs.replace(request, order_position=target.order.position)
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
             self._reject_change(source, request, target, reject)
@@ -191,12 +196,12 @@ class OrderHandler:
         stale: bool = False,
         parked: ParkedRequest | None = None,
     ) -> None:
-        """Replace an order, park the request until it has funds, or reject it."""
+        """Execute a cancel/replace, park it until it has funds, or reject it."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         if target is None:
             request, target = _follow_rejected_replace(source.ids, request)
         if parked is not None and target is not None and target.order.position != parked.order_position:
-            target = None  # its order is forgotten, and a later one has the same ClOrdID
+            target = None  # the original order has been forgotten, and a newer order has reused its ClOrdID
         obstacle: Reject | Wait | None
         obstacle = self._validate_request(source, request.cl_ord_id, delay_ns, stale, is_charged=parked is not None)
         if obstacle is None and parked is None and source.participant in self._market.credit:
@@ -211,9 +216,10 @@ class OrderHandler:
             self._reject_change(source, request, target, obstacle, parked)
 
     def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
-        """Handle a participant's parked stops and requests again, oldest first, until one still has to wait.
+        """Retry a participant's parked stops and requests, oldest first, until one still has to wait.
 
-        The requests to which a `block` of the ledger applies are rejected, and in safe mode all of them.
+        If the ledger has sent a `block`, the requests that it covers are rejected. In safe mode, all requests are
+        rejected.
         """
         self._stops.release(participant, credit)
         ids = self._market.participants[participant]
@@ -243,7 +249,8 @@ class OrderHandler:
             if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
                 reject = Reject(RejectReason.INSTRUMENT_DELISTED)
             is_cancel = isinstance(request, InvalidCancel)
-            if self._market.rules.rejected_replace_reduces_order:  # safe mode must not hide that it is stale
+            # Keep the gateway's STALE_ORDER, which takes precedence over a kill switch and safe mode.
+            if self._market.rules.rejected_replace_reduces_order:
                 stale = stale or reject.reason is RejectReason.STALE_ORDER
             reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
         if isinstance(request, InvalidOrder):
@@ -258,7 +265,7 @@ class OrderHandler:
         reject: Reject,
         parked: ParkedRequest | None = None,
     ) -> None:
-        """Reject a request without executing it, unless its participant or ClOrdID gives another reason."""
+        """Reject a request without executing it. An unknown participant or a duplicate ClOrdID overrides `reject`."""
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or reject
         if isinstance(request, NewOrder):
             self._reject_order(source, request, reject, parked)
@@ -286,7 +293,11 @@ class OrderHandler:
             self._tape.write_status(source, request, target)
 
     def _look_up(self, source: OrderSource, ids: ClOrdIds, request: StatusRequest) -> None:
-        """Report the order that has a ClOrdID, or else whether that is used, unused or unknown (decision 250)."""
+        """Answer a status request that gives only a ClOrdID (decision 250).
+
+        If no order has that ID, report whether another request has used it, it was never used, or it may have been
+        forgotten.
+        """
         if (target := resolve_order(ids, request.cl_ord_id, None)) is not None:
             self._tape.write_status(source, request, target)
         elif ids.is_used(request.cl_ord_id):
@@ -297,7 +308,7 @@ class OrderHandler:
             self._tape.write_status_unknown(source, request, RejectReason.UNUSED_CL_ORD_ID)
 
     def on_poss_dup(self, source: OrderSource, poss_dup: PossDupRequest, delay_ns: int) -> None:
-        """Execute a resent order or replace at most once, and only if it is not stale."""
+        """Execute a resent order or cancel/replace at most once, and only if it is not stale."""
         request = poss_dup.request
         canceled_at = self._market.connections.canceled_at(source.participant, source.session)
         stale = _is_stale(poss_dup, self._tape.now, canceled_at)
@@ -328,7 +339,7 @@ class OrderHandler:
     def _try_replace(
         self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None, position: int
     ) -> Reject | Wait | None:
-        """Execute a replace that was sequenced at `position`, or return why not."""
+        """Execute a cancel/replace that was sequenced at `position`. Otherwise return its reject, or MUST_WAIT."""
         if target is not None:
             request = _drop_repeats(request, target.order.attributes)
         if reject := self._validate_replace(request, target) or _validate_target(request, target, request.account):
@@ -353,7 +364,10 @@ class OrderHandler:
         return ParkedRequest(self._tape.cause, self._tape.now, source.session, request, order_position)
 
     def _has_parked_request(self, order: Order) -> bool:
-        """Return whether an order or a replace of it is parked. A further replace can be validated only after that."""
+        """Return whether an order, or a cancel/replace of it, waits for funds.
+
+        A further replace must then wait too, because its checks depend on the outcome of the parked request.
+        """
         replaced = self._market.participants[order.participant].parked_replaces.values()
         return order.position in self._market.credit[order.participant].parked or order.position in replaced
 
@@ -400,7 +414,8 @@ class OrderHandler:
         if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules.oversized_order_can_be_reduced:
             assert quantity is not None
             if current is not None and quantity < current.quantity:
-                # A member must be able to reduce an order after `largest_order` was lowered. That was the last check.
+                # A member must be able to reduce an order after `largest_order` was lowered. The quantity is checked
+                # last, so all other checks have passed.
                 return None
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
@@ -424,7 +439,7 @@ class OrderHandler:
         band, still reduce or cancel its order. refused_replaces.py explains why.
         """
         ids = source.ids
-        # An admission reject precedes the check for duplicates.
+        # A request that the gateway did not admit is rejected before the check for duplicates, so check here too.
         is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
@@ -435,7 +450,8 @@ class OrderHandler:
         order = target.order
         if _could_change(ids, request, order) and self._is_refusal(reject, request, target):
             self._reduce_or_cancel(order, request)
-            if parked is None or parked.position == self._tape.cause:  # none precedes a replace that has waited
+            # Parked requests are released oldest first. So if this replace has waited, no earlier one is still parked.
+            if parked is None or parked.position == self._tape.cause:
                 self._refuse_parked_replaces(order)
         ids.remember_rejected_replace(request.cl_ord_id, order.position)
 
@@ -446,17 +462,18 @@ class OrderHandler:
             return category is RejectCategory.LOAD
         if not self._market.rules.replace_rejected_for_state_reduces_order or (terms := _find_terms(request)) is None:
             return False
-        # Some states, such as safe mode, precede the checks of the terms, and so can hide a fault of the request.
+        # Some rejects, such as that for safe mode, come before the request's terms are checked. Check the terms now,
+        # because a replace that is also wrong in itself must leave its order unchanged.
         instrument, terms = self._market.instruments[terms.symbol], _drop_repeats(terms, target.order.attributes)
         fault = self._validate_replace(terms, target)
         if fault is not None and REJECT_CATEGORIES[fault.reason] is RejectCategory.REQUEST:
             return False
         if terms.units != instrument.units:
-            return True  # its amounts cannot be compared with the order's
+            return True  # the tick or lot size has changed, so the terms cannot be checked against the order
         return self._limits.check_terms(terms, _merge_attributes(target.order, terms), instrument) is None
 
     def _reduce_or_cancel(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
-        """Reduce or cancel a live order, so that it trades only as a refused replace allows (refused_replaces.py)."""
+        """Reduce or cancel a live order after a refused cancel/replace, as refused_replaces.py explains."""
         market, instrument = self._market, self._market.instruments[order.attributes.symbol]
         terms, wanted = _find_terms(refused), None
         if terms is not None and terms.units == instrument.units:
@@ -466,7 +483,7 @@ class OrderHandler:
             return
         reduced = structs.replace(order.attributes, quantity=order.cum_qty + lots)
         is_too_small = reduced.order_type not in STOP_TYPES and check_min_notional(reduced, instrument) is not None
-        # An order that waits for funds has had no report yet, so there is nothing to restate.
+        # An order that waits for funds has not been acknowledged, so it cannot be reported as reduced. Cancel it.
         if not lots or is_too_small or market.is_parked(order):
             self._live.cancel(order, CancelReason.REPLACE_REFUSED, ends_event=True)
             return
@@ -476,7 +493,7 @@ class OrderHandler:
         self._tape.write_restricted(order)
 
     def _refuse_parked_replaces(self, order: Order) -> None:
-        """Reject an order's earlier replaces that wait for funds. They would later undo the order's reduction."""
+        """Reject an order's earlier cancel/replaces that wait for funds, because they could undo its reduction."""
         credit, ids = self._market.credit.get(order.participant), self._market.participants[order.participant]
         if credit is None or order.position not in ids.parked_replaces.values():
             return
@@ -504,9 +521,10 @@ def _find_target(ids: ClOrdIds | None, request: ChangeRequest) -> ResolvedOrder 
 
 
 def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_Change, ResolvedOrder | None]:
-    """Find the order of a request whose OrigClOrdID is that of a rejected replace. Return the request with its OrderID.
+    """Find the order of a request whose OrigClOrdID is the ClOrdID of a rejected cancel/replace.
 
-    A member names its latest replace before it knows the outcome (FIX 4.4 vol. 4, order state change matrices).
+    Return the request with the order's OrderID filled in, and the order. A member may refer to its latest replace
+    before it knows that this was rejected (FIX 4.4 vol. 4, order state change matrices).
     """
     position = None if ids is None else ids.rejected_replaces.get(request.orig_cl_ord_id)
     if position is None or request.order_position is not None:
@@ -515,7 +533,10 @@ def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_C
 
 
 def _could_change(ids: ClOrdIds, request: ReplaceOrder | InvalidReplace, order: Order) -> bool:
-    """Return whether a replace names a live order as it must. A refused one has no more power than one on time."""
+    """Return whether a rejected cancel/replace identifies a live order correctly.
+
+    A refused replace may reduce or cancel only an order that it could have changed if it had been accepted.
+    """
     terms, named = _find_terms(request), request.orig_cl_ord_id
     if order.position not in ids.live_positions or (terms and terms.account not in (None, order.attributes.account)):
         return False
@@ -524,7 +545,7 @@ def _could_change(ids: ClOrdIds, request: ReplaceOrder | InvalidReplace, order: 
 
 
 def _find_terms(request: ReplaceOrder | InvalidReplace) -> ReplaceOrder | None:
-    """Return what a replace has asked for, or None if the gateway could not convert it."""
+    """Return what a cancel/replace has asked for, or None if the gateway could not convert it."""
     if isinstance(request, RefusedReplace):
         return request.terms
     return request if isinstance(request, ReplaceOrder) else None
@@ -549,7 +570,7 @@ def _validate_target(
 
 
 def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
-    """Return the order's attributes after a replace. It keeps the values that the request omits."""
+    """Return an order's attributes after a cancel/replace. The order keeps the values that the request omits."""
     current, options = order.attributes, request.options
     time_in_force = current.time_in_force if request.time_in_force is None else request.time_in_force
     if options is not None or current.options is not None:
@@ -558,7 +579,7 @@ def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
         current,
         side=request.side,
         time_in_force=time_in_force,
-        # Fills cannot be undone, so the new total is at least CumQty (docs/reference/rules.md, replacing).
+        # Fills cannot be undone, so the new total is at least CumQty (docs/reference/rules.md, cancel/replace).
         quantity=current.quantity if request.quantity is None else max(request.quantity, order.cum_qty),
         price=current.price if request.price is None or current.price is None else request.price,
         options=options,
@@ -566,9 +587,10 @@ def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
 
 
 def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) -> Requester:
-    """Give the order the route of a valid cancel or replace, and return the requester for the report.
+    """Store the reply route of a valid cancel or cancel/replace in its order, and return the requester to report.
 
-    A request from another session leaves the route unchanged, because a report carries only one route.
+    A report carries only one route, which is for the order's own session. So a request from another session leaves the
+    route unchanged.
     """
     if source.session == order.session:
         order.route = request.route
@@ -576,9 +598,10 @@ def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) ->
 
 
 def _drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
-    """Return a replace without the values that the order already has, and with the order's type for a synonym.
+    """Return a cancel/replace without the values that only repeat those of its order.
 
-    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions.
+    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions. An
+    equivalent order type, such as limit for a market-to-limit order, is changed to the order's own type.
     """
     order_type, named, kept = request.order_type, request.options, current.options or NO_OPTIONS
     is_original_type = kept.stop_price and order_type == _TYPES_BEFORE_TRIGGER.get(current.order_type)
@@ -597,7 +620,10 @@ def _drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrd
 
 
 def _merge_options(current: OrderOptions | None, named: OrderOptions | None, time_in_force: int) -> OrderOptions | None:
-    """Return the options after a replace. It keeps those that it omits, except an expiry that no longer applies."""
+    """Return an order's options after a cancel/replace.
+
+    The order keeps the options that the request omits, except for an expiry that no longer applies.
+    """
     if current is None:
         return None if named == NO_OPTIONS else named
     changes = {field: value for field, value in structs.asdict(named or NO_OPTIONS).items() if value}

@@ -1,7 +1,9 @@
 """Changes trading phases: by the schedule, by operator command, and at an auction's time limit (decision 95).
 
-It also applies the other deadlines, the expiry of orders and closing times, because their order matters (decision 95).
-In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
+This module also expires orders and closes contracts, because all these deadlines must be applied in a fixed order.
+
+In safe mode, orders expire and contracts close as usual. Scheduled transitions and the time limits of auctions wait, as
+they do in an outage.
 """
 
 from exchange.matching.auctions import (
@@ -43,7 +45,7 @@ class PhaseHandler:
         self._stops = stops
 
     def on_schedule(self, schedule: Schedule | None) -> None:
-        """Set or remove the schedule. The operator's phases stay unless the scheduled phase changes."""
+        """Set or remove the schedule. A phase that the operator has set stays, unless the scheduled phase changes."""
         self.apply_deadlines()
         market = self._market
         previous = market.scheduled_phase
@@ -53,7 +55,11 @@ class PhaseHandler:
             self._enter_scheduled_phase(self._list_active())
 
     def set_safe_mode(self, active: bool) -> None:
-        """Enter safe mode, even before what is due. Or leave it, and then apply what has waited."""
+        """Enter or leave safe mode.
+
+        Entering applies no deadline first, so that an overdue auction does not trade. Leaving applies the transitions
+        and time limits that have waited.
+        """
         market = self._market
         if active:
             market.is_in_safe_mode = True
@@ -65,7 +71,7 @@ class PhaseHandler:
         self.apply_deadlines()
 
     def set_back(self, step_ns: int) -> None:
-        """Follow venue time back by `step_ns` nanoseconds. Auctions keep the time that they had left."""
+        """Adjust to venue time being set back by `step_ns` nanoseconds. Auctions keep the time that they had left."""
         for instrument in self._market.instruments.values():
             if instrument.auction is not None and instrument.auction.end is not None:
                 instrument.auction.end = max(self._tape.now, instrument.auction.end - step_ns)
@@ -93,7 +99,11 @@ class PhaseHandler:
         self._change_on_command(instruments, phase, end)
 
     def halt(self, instrument: TradedInstrument, was_pending: bool) -> None:
-        """Halt a listed instrument. A halt that was given during an outage precedes what fell due during it."""
+        """Halt a listed instrument, after applying the deadlines that are due.
+
+        `was_pending` means that the operator gave the halt during an outage. The halt then comes before the deadlines,
+        so that no auction of the instrument ends first.
+        """
         if not was_pending:
             self.apply_deadlines()
         self._change(instrument, TradingPhase.HALTED)
@@ -104,9 +114,10 @@ class PhaseHandler:
         self._change_on_command([instrument], self._market.scheduled_phase)
 
     def follow_terms(self, instrument: TradedInstrument) -> None:
-        """End trading if the instrument's terms forbid it now, or halt the instrument if they no longer do.
+        """End trading in a contract whose closing time has passed, or whose result has been announced.
 
-        An auction has no uncross, because its trades would be later than the closing time (decision 95).
+        An auction in progress gets no uncross, because its trades would be later than the closing time (decision 95).
+        If trading had ended and the terms allow it again, the contract is halted until the operator resumes it.
         """
         has_ended = instrument.phase is not TradingPhase.DELISTED and instrument.terms.forbids_trading(self._tape.now)
         was_changed, instrument.has_ended = has_ended != instrument.has_ended, has_ended
@@ -160,7 +171,11 @@ class PhaseHandler:
             self._change(instrument, phase, end)
 
     def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: UtcNs | None = None) -> None:
-        """Take an instrument to a phase, with any uncross, or extend its auction. `end` is an auction's time limit."""
+        """Move an instrument to a phase, and uncross its book first if that phase requires it.
+
+        If the auction price is outside the wide band, the auction may be extended instead. `end` is the time limit of a
+        new auction.
+        """
         price = None
         if instrument.phase is TradingPhase.HALTED:
             instrument.band.widen(self._tape.cause)
@@ -168,7 +183,7 @@ class PhaseHandler:
             outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
             if must_extend and extend_auction(self._market, instrument, phase, self._tape):
-                self._stops.run(instrument)  # those that have waited through a halt join the auction
+                self._stops.run(instrument)  # triggered stops that have waited through a halt join the auction
                 return
             uncross(self._market, instrument, outcome, self._live, self._executor)
             price = None if outcome is None else outcome.price
@@ -188,13 +203,14 @@ class PhaseHandler:
                     self._market.recount(order)
                     self._tape.end_entry(order)
         if phase is TradingPhase.CONTINUOUS:
-            self._stops.cancel_through_wide_band(instrument)  # those that joined an auction
+            self._stops.cancel_through_wide_band(instrument)  # the stop-limit orders that joined an auction
         if instrument.must_run_stops:
             if price is not None:
                 waiting.trigger(price)
             self._stops.run(instrument)
             if phase is TradingPhase.CONTINUOUS:
-                self._stops.cancel_through_wide_band(instrument)  # those that waited through a halt
+                # Check again, for the stop-limit orders that waited through a halt and have just executed.
+                self._stops.cancel_through_wide_band(instrument)
 
     def _enter_scheduled_phase(self, instruments: list[TradedInstrument]) -> None:
         phase = self._market.scheduled_phase

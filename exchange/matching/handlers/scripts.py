@@ -45,7 +45,7 @@ from exchange.records.trading.trade_tape import CancelReason, pack_notional
 
 
 class ScriptHandler:
-    """Applies a step with the handlers and the executor that serve every other request."""
+    """Applies a sandbox's steps, using the same handlers and executor as ordinary requests."""
 
     def __init__(
         self,
@@ -148,7 +148,8 @@ class ScriptHandler:
         )
         other = Order(COUNTERPARTY, COUNTERPARTY, b"", self._tape.cause, f"FILL-{self._tape.cause}", terms)
         other.leaves, other.notional = 0, step.price * step.quantity
-        self._market.instruments[terms.symbol].band.republish()  # this trade does not move it
+        # A scripted fill does not move the band, but readers of the tape would assume so.
+        self._market.instruments[terms.symbol].band.republish()
         if target.terminal_status is None:
             self._executor.trade_with(order, other)
             return None
@@ -185,6 +186,6 @@ class ScriptHandler:
             self._amend_totals(order, status)
 
     def _amend_totals(self, order: Order, status: OrdStatus) -> None:
-        """Make status requests show an ended order as it is now, and not as its terminal record has it."""
+        """Store a terminal order's current totals and `status`, so that status requests report them."""
         totals = AmendedTotals(order.cum_qty, pack_notional(order.notional), status)
         self._market.participants[order.participant].amend_terminal_order(order.position, totals)

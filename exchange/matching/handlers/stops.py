@@ -1,7 +1,8 @@
 """Executes the stop orders that trades have triggered (docs/reference/rules.md, stop orders).
 
-A stop buy without a limit has reserved funds only at its stop price. If the book is dearer when it triggers, it is
-parked like a new market order until the ledger has answered, and the other stops go on.
+A stop buy without a limit or a price bound has reserved funds only at its stop price. When it triggers, the offers may
+cost more than its budget covers. It is then parked, like a new market order, until the ledger has answered. Other stops
+execute meanwhile.
 """
 
 from itertools import takewhile
@@ -28,7 +29,7 @@ MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
 
 SCANNING_STOP_WEIGHT = 20
-"""The number of stops that one counts as if its self-trade prevention may visit every resting order."""
+"""How much a stop counts towards MAX_STOPS_PER_RECORD if its self-trade prevention may have to search the book."""
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
 
@@ -46,7 +47,7 @@ class StopHandler:
         self._credit = credit
         self._cause = -1
         self._executed = 0
-        """The stops that the input record at position `_cause` has executed."""
+        """The number of stops that the input record at position `_cause` has executed."""
 
     def run(self, instrument: TradedInstrument) -> None:
         """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
@@ -63,10 +64,12 @@ class StopHandler:
         instrument.must_run_stops = waiting.has_stops() or band.state is HELD
 
     def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
-        """Cancel the stop-limit orders that rest through the wide band, which did not check them at their trigger.
+        """Cancel the triggered stop-limit orders that rest through the wide band: bids above it and offers below it.
 
-        They have had their chance to trade at the prices of others, and would now trade at their own. With volatility
-        auctions they can stay, because they cannot trade without one.
+        A stop is not checked against the band if it executes in an auction or after a halt, so that it can follow a
+        gap. It has then had its chance to trade at other orders' prices. If it stayed in the book, it would trade at
+        its own extreme limit. With volatility auctions it can stay, because a trade at that price would need an
+        auction.
         """
         if instrument.volatility_auction_s:
             return
@@ -80,7 +83,8 @@ class StopHandler:
     def release(self, participant: str, credit: Credit) -> None:
         """Execute a participant's parked stops, oldest first, until one still has to wait.
 
-        A stop that has waited too long buys what its budget covers. That serves its purpose better than a cancel.
+        A stop that has waited too long buys what its budget covers. That protects the member better than a cancel
+        would.
         """
         while credit.parked_stops:
             position, parked = next(iter(credit.parked_stops.items()))
@@ -93,11 +97,11 @@ class StopHandler:
                 return
             else:
                 self._execute(instrument, order)
-            credit.parked_stops.pop(position, None)  # a cancel has removed it already
+            credit.parked_stops.pop(position, None)  # the entry is gone already if the stop was canceled
             self.run(instrument)
 
     def _park(self, instrument: TradedInstrument, order: Order) -> None:
-        self._executed += 1  # its search of the book takes as long as an execution
+        self._executed += 1  # finding the stop's cost in the book took as long as an execution
         self._live.move(order, instrument.waiting.parked_stops)
         parked_stops = self._market.credit[order.participant].parked_stops
         parked_stops[order.position] = ParkedStop(self._tape.cause, self._tape.now)
@@ -122,13 +126,16 @@ class StopHandler:
 
 
 def _is_checked_by_band(instrument: TradedInstrument) -> bool:
-    """Return False in an auction and after a halt, when a stop must be able to follow a gap of any size."""
+    """Return whether the band applies to the limit price of a triggered stop.
+
+    It does not in an auction or after a halt, when a stop must be able to follow a gap of any size.
+    """
     has_operator_price = instrument.reference.confirmation is AWAITED
     return instrument.auction is None and (has_operator_price or instrument.band.state is not WIDE)
 
 
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:
-    """Return whether self-trade prevention may check ahead, for a minimum quantity or for a volatility auction."""
+    """Return whether a stop's self-trade prevention may search the book, for FOK, MinQty or a volatility auction."""
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
     looks_ahead = find_minimum(order.attributes) > 0 or may_interrupt
     return looks_ahead and find_prevention(order.participant, order.attributes, market.self_trade_modes) is not None

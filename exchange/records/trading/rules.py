@@ -20,10 +20,10 @@ RULES = "rules"
 
 
 class RuleChange:
-    """A row of `RuleHistory`: a behaviour that the venue has from the rules of a release on, such as `1.5`.
+    """A row of `RuleHistory`: a change of behaviour, and the release whose rules introduced it, such as `1.5`.
 
-    As an attribute of a venue's rules, as in `state.rules.has_news`, it is a bool that says whether they include it.
-    As an attribute of the class, as in `Rules.has_news`, it is this row.
+    Read from a venue's rules, as in `state.rules.has_news`, it is a bool that says whether they include the change.
+    Read from the class, as in `Rules.has_news`, it is this row.
     """
 
     def __init__(self, release: str) -> None:
@@ -55,126 +55,248 @@ class RuleChange:
 
 
 class RuleHistory:
-    """Every change of the rules, oldest first, with what it does and what held before. A released row never changes.
+    """Every change of the rules, oldest first. A row never changes once it is released.
 
-    A new key of an entity has no row, because it is declared with `Since` (`additions.py`).
+    Each row's docstring gives the new behaviour, and then the behaviour under earlier rules. A new key of an entity
+    needs no row, because it is declared with `Since` (`additions.py`).
     """
 
     # Release 1.1: the matcher
 
     carries_all_fee_fractions = RuleChange("1.1")
-    """The fraction of every fee is carried forward and charged later. Before, only a fee that was rounded to 0 was."""
+    """The fraction of a minor unit in every fee is carried forward, and charged with a later fill.
+
+    Before, a fee was carried forward only if it had been rounded to 0. Other fractions were dropped.
+    """
     counts_positions = RuleChange("1.1")
     """The matcher counts each participant's position in each instrument. Before, only the ledger knew positions."""
     publishes_contract_terms = RuleChange("1.1")
-    """A contract's terms and open interest are published, and its result can be announced. Before, it was just paid."""
+    """A contract's terms and open interest are published, and its result can be announced before it is paid.
+
+    Before, neither was published, and a result was paid without an announcement.
+    """
     market_buy_requests_worst_cost = RuleChange("1.1")
-    """A market buy that may pass offers or start an auction requests funds for that. Before, only for the book."""
+    """A market buy requests funds for the worst price that it can reach.
+
+    That matters if it may skip offers, as with self-trade prevention, or start a volatility auction. Before, it
+    requested only the cost of the best offers in the book.
+    """
     empty_market_buy_needs_funds = RuleChange("1.1")
-    """A market buy that finds no offers still asks for funds. Before, even a blocked account could enter it."""
+    """A market buy needs some funds even if there are no offers, so that a blocked account's order is rejected.
+
+    Before, such an order needed no funds, and was accepted even from a blocked account.
+    """
     triggered_stop_waits_for_funds = RuleChange("1.1")
-    """A triggered buy stop waits for the funds that it lacks. Before, it bought only what its budget covered."""
+    """A triggered buy stop waits while the matcher asks the ledger for the funds that it lacks.
+
+    Before, it executed at once, and bought only what the partition's budget covered.
+    """
     names_partition_shortfall = RuleChange("1.1")
-    """A cancel for lack of funds says if only the partition's budget was short. Before, it always blamed the funds."""
+    """A market order that only the partition's budget cannot cover is canceled with its own reason.
+
+    That reason is `INSUFFICIENT_CREDIT_IN_PARTITION`. Before, the reason was always `INSUFFICIENT_CREDIT`, even if the
+    participant had funds elsewhere.
+    """
     suspends_budgets = RuleChange("1.1")
-    """A quarantined credit record suspends the budgets that it affects, until a reset. Before, they stayed in use."""
+    """Quarantining a record about credit suspends the budgets that it affects, until the operator resets them.
+
+    Before, the budgets stayed in use, although the matcher and the ledger could disagree about them.
+    """
     scripts_know_latest_order = RuleChange("1.1")
-    """A sandbox's step can name the order that was entered last. Before, it needed the order's position."""
+    """A sandbox's step can refer to the order that was entered last, as `LATEST_ORDER`.
+
+    Before, a step had to give the order's log position.
+    """
 
     # Release 1.1: the ledger
 
     blocks_accounts = RuleChange("1.1")
-    """An overdrawn or frozen account is blocked in the matchers. Before, only a grant of no funds stopped it."""
+    """The ledger sends `BlockOrders` for an overdrawn or frozen account, and the matchers cancel its orders.
+
+    Before, a matcher canceled the orders only when a grant said that the account had no free funds.
+    """
     schedules_submissions = RuleChange("1.1")
-    """A submission that waits for a recall delays only those that depend on it. Before, its whole stream waited."""
+    """A submission that waits for a recall delays only the submissions that depend on it.
+
+    Before, it delayed all later submissions of its stream.
+    """
     deduplicates_by_operations = RuleChange("1.1")
-    """The deduplication window is measured in operations. Before, all transactions counted, including trades."""
+    """The size of the deduplication window counts only submitted operations.
+
+    Before, it counted all transactions, including trades.
+    """
     returned_funds_raise_request = RuleChange("1.1")
-    """A partition's waiting request grows by what it returns. Before, two could recall the same funds in turn."""
+    """If a partition returns funds while its own budget request waits, that request grows by the returned amount.
+
+    Before, the request stayed the same. Two partitions could then recall the same funds from each other until their
+    orders timed out.
+    """
     recall_waits_while_answered = RuleChange("1.1")
-    """A wait for a recall goes on while its partition answers earlier ones. Before, it timed out regardless."""
+    """A submission keeps waiting for a recall as long as the partition is still answering earlier recalls.
+
+    Before, the wait timed out after a fixed time, even if the partition was making progress.
+    """
     tracks_holdings = RuleChange("1.1")
-    """The ledger keeps what each account's trades have cost. Before, it kept only the balances."""
+    """The ledger tracks what each account has paid for its holdings. Before, it kept only the balances."""
     tracks_last_trades = RuleChange("1.1")
-    """The ledger notes each partition's last booked trade, so that a read can wait for a trade. Before, it did not."""
+    """The ledger records the last trade that it has booked from each partition.
+
+    A query can thus wait until a given trade is booked. Before, the ledger did not record this.
+    """
     tracks_conversions = RuleChange("1.1")
-    """The ledger notes through which partition to tell members of their settled positions. Before, it told none."""
+    """Members are told when their positions in a settled contract are converted to cash.
+
+    For this, the ledger records which symbol partition must deliver these reports. Before, members were not told.
+    """
     has_submission_options = RuleChange("1.1")
-    """A submission can have options, such as its creation time or a shared reference. Before, it had none."""
+    """A submission can have options, such as its creation time or a shared reference.
+
+    Before, submissions had no options.
+    """
     has_forced_operations = RuleChange("1.1")
-    """An operation can be submitted with `force`. Before, there was no such record."""
+    """An operation can be submitted with `force`, which lets it debit a blocked account.
+
+    Before, no operation could be forced.
+    """
 
     # Release 1.1: market data and the operator
 
     publishes_marks = RuleChange("1.1")
-    """Market data has a mark for each instrument. Before, a valuation used the last trade price."""
+    """Market data publishes a mark for each instrument, which valuations use as its price.
+
+    Before, valuations used the last trade price.
+    """
     publishes_halt_reasons = RuleChange("1.1")
-    """Market data has the operator's reason for a halt. Before, that was an internal note."""
+    """Market data publishes the operator's reason for a halt. Before, the reason was only an internal note."""
     has_news = RuleChange("1.1")
-    """The operator can send news to members. Before, there was no such record."""
+    """The operator can send news to members. Before, the venue had no record for news."""
     has_joining = RuleChange("1.1")
     """Anyone who has a join code can become a participant. Before, only the operator added participants."""
     activation_checks_rules = RuleChange("1.1")
-    """`ordinal activate` refuses a venue with later rules. Before, only a FirstReleaseRetired could stop it."""
+    """`ordinal activate` refuses a venue whose rules are newer than its own release.
+
+    Before, it did not check the rules. An upgrade from those rules therefore publishes a FirstReleaseRetired record,
+    which stops release 1.0 because it cannot decode it.
+    """
 
     # Release 1.2
 
     max_notional_bounds_worst_cost = RuleChange("1.2")
-    """`max_notional` bounds the most that an order can cost. Before, it bounded its likely value, and only on entry."""
+    """`max_notional` bounds the most that an order can cost, and a waiting order is checked again before it trades.
+
+    Before, the limit bounded only the order's value at its likely price, and an accepted order was not checked again.
+    """
     rewording_cancels_orders = RuleChange("1.2")
-    """A contract's new description cancels its orders, which were priced for the old one. Before, they stayed."""
+    """Changing a contract's description cancels its orders, because they were priced for the old description.
+
+    Before, the orders stayed in the book.
+    """
     has_close_outs = RuleChange("1.2")
     """The operator can close out an overdrawn member's position. Before, the matcher rejected that command."""
     frozen_account_accepts_deposits = RuleChange("1.2")
     """Funds from outside can arrive in a frozen account. Before, the ledger rejected them."""
     projection_reports_moves = RuleChange("1.2")
-    """A projection says when an instrument moves to another partition. Before, its records just ended."""
+    """A projection gets an InstrumentMoved record when an instrument moves to another partition.
+
+    Before, the instrument's records just stopped, without a notice.
+    """
     has_payment_controls = RuleChange("1.2")
-    """A result can be withdrawn, and the delay and any hold of its payment are recorded. Before, none of these was."""
+    """The operator can withdraw an announced result, and the log records the delay and any hold of its payment.
+
+    Before, a result could not be withdrawn, and neither the delay nor a hold was recorded.
+    """
     sends_contract_notices = RuleChange("1.2")
-    """Members get news when a contract's terms or its announced result change. Before, they got none."""
+    """Members get news when a contract's terms or its announced result change.
+
+    Before, the venue sent no news about these changes.
+    """
     has_instrument_defaults = RuleChange("1.2")
-    """The venue records defaults for new instruments. Before, there was no such record."""
+    """The reference data can hold default settings for new instruments. Before, it had no record for them."""
 
     # Release 1.3
 
     looks_up_cl_ord_ids = RuleChange("1.3")
-    """A status request can find an order by its ClOrdID alone. Before, it also needed the symbol and the side."""
+    """A status request can find an order by its ClOrdID alone.
+
+    Before, the request also had to give the order's symbol and side.
+    """
     forgets_cl_ord_ids_by_age = RuleChange("1.3")
-    """Matchers get the limit `remembered_order_days`. Before, only newer orders made them forget a ClOrdID."""
+    """Matchers receive the limit `remembered_order_days`, and forget ClOrdIDs that are older than that.
+
+    Before, a matcher forgot a ClOrdID only when enough newer ones had followed it.
+    """
 
     # Release 1.4
 
     waiting_sale_valued_at_later_bid = RuleChange("1.4")
-    """`max_notional` values a sale that waits at its stop or the reference price. Before, at its limit or best bid."""
+    """`max_notional` has a minimum price for a sale that waits for a trigger or an auction.
+
+    A stop is valued at no less than its stop price, and any other such sale at no less than the reference price.
+    Before, these sales were valued like any other: at their limit, or at the best bid if that was higher.
+    """
     counts_market_order_after_wait = RuleChange("1.4")
-    """`max_open_orders` applies again to a market order that has waited for funds. Before, only when it arrived."""
+    """A market order that has waited for funds is checked against `max_open_orders` again.
+
+    An auction may have begun meanwhile, in which the order would stay open. Before, the order was checked only when it
+    arrived.
+    """
     oversized_order_can_be_reduced = RuleChange("1.4")
-    """A replace may lower a total that stays above `largest_order`. Before, it was rejected."""
+    """A cancel/replace may reduce an order even if the new quantity is still above `largest_order`.
+
+    Before, such a replace was rejected.
+    """
 
     # Release 1.5
 
     rejected_replace_reduces_order = RuleChange("1.5")
-    """A replace that is rejected as stale or throttled still reduces or cancels its order. Before, the order stayed."""
+    """A cancel/replace that is rejected for time or load, as stale or throttled, still reduces or cancels its order.
+
+    Before, a rejected replace always left the order unchanged.
+    """
     has_wide_band = RuleChange("1.5")
-    """The wide band applies in auctions and before the first trade. Before, any price was allowed then."""
+    """The wide band applies in auctions, and until the first trade after a listing or a halt.
+
+    Before, any price was allowed at those times.
+    """
     operator_price_moves_band = RuleChange("1.5")
-    """A new `reference_price` replaces the last trade price. Before, it counted only while there was no trade."""
+    """A new `reference_price` from the operator replaces the last trade price as the reference price.
+
+    Before, `reference_price` applied only until the instrument's first trade.
+    """
     holds_band_during_stops = RuleChange("1.5")
-    """With volatility auctions, the band stays while an order and its stops execute. Before, each trade moved it."""
+    """With volatility auctions, the band does not move until an order and the stops that it triggers have executed.
+
+    Before, each trade moved the band.
+    """
     every_sale_valued_at_reference = RuleChange("1.5")
-    """`max_notional` values every sale at no less than the reference price. Before, only a sale that waits."""
+    """`max_notional` values every sale outside a collateralized contract at no less than the reference price.
+
+    Before, this minimum applied only to a sale that waited for an auction.
+    """
     counts_unconverted_positions = RuleChange("1.5")
-    """A settled position counts as cash at once, for overdrafts and budgets. Before, only once it was converted."""
+    """When a contract is settled, its positions count as cash at once, for overdrafts and budgets.
+
+    Before, a position counted only once the ledger had converted it to cash, which can take several clock ticks.
+    """
     names_silent_partitions = RuleChange("1.5")
-    """`INSUFFICIENT_FUNDS` names the partitions that have not answered a recall. Before, its text left them out."""
+    """The text of an `INSUFFICIENT_FUNDS` reject names the partitions that have not answered a recall.
+
+    Before, the text did not mention them.
+    """
 
     # Release 2.0
 
     replace_rejected_for_state_reduces_order = RuleChange("2.0")
-    """A replace that is rejected for a state or a limit also reduces or cancels its order. Before, the order stayed."""
+    """A cancel/replace that is rejected for the market's state or for a limit still reduces or cancels its order.
+
+    Before, only a reject for time or load did so. Any other reject left the order unchanged.
+    """
     retreat_overtakes_waiting_orders = RuleChange("2.0")
-    """A replace that lowers a bid or raises an offer passes orders that wait for funds. Before, it waited too."""
+    """A cancel/replace that lowers a bid or raises an offer goes ahead of the requests that wait for funds.
+
+    It must not add quantity. Before, it waited behind its participant's parked requests, while its order could still
+    trade at the old price.
+    """
     auction_accepts_post_only = RuleChange("2.0")
     """An auction accepts post-only orders and their replaces. Before, it rejected them with `WRONG_PHASE`."""
     publishes_band = RuleChange("2.0")
@@ -199,20 +321,21 @@ class Rules(RuleHistory, IntEnum):
 
     @property
     def requirement(self) -> str:
-        """The error for an input that earlier rules cannot read. It follows the name of the field or the command."""
+        """The error text for an input that needs these rules. The name of the field or command goes before it."""
         steps = "`ordinal status` lists the steps"
         return f"needs the rules of release {self.release}; complete the upgrade first ({steps})"
 
 
 FIRST_RULES = min(Rules)
-"""Those of a log that has not selected any."""
+"""The rules that apply to a log without a rules record."""
 LATEST_RULES = max(Rules)
 
 
 def find_rules(number: int) -> Rules:
-    """Return the rules that a decoder follows after a LimitSet with this value: the nearest that it knows.
+    """Return the rules that a decoder follows after a LimitSet with this value.
 
-    Its snapshot must keep the number itself. A later release may have the same version of the decoder, and must then
-    find its own rules in that snapshot.
+    For a number that this release does not know, return the nearest rules that it does know. A decoder's snapshot must
+    therefore store the number, and not this result. A later release with the same decoder version may restore the
+    snapshot, and must then follow the newer rules.
     """
     return Rules(min(max(number, FIRST_RULES), LATEST_RULES))
