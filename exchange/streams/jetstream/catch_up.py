@@ -1,15 +1,15 @@
-"""Fetches the messages that a tailer's fold lacks. This is the only way in which a loss is repaired (decision 270).
+"""Fetches the messages that a tailer's fold lacks. Every lost message is recovered this way (decision 270).
 
-Whoever learns that the fold needs a message raises the *target*, which is the sequence number that the fold must reach.
-One task then fetches batches until the fold is there. Live messages keep arriving meanwhile. Those that cannot be
-applied yet are *early*, and wait in a queue so that they need not be fetched too.
+The *target* is the sequence number that the fold must reach. Any code that learns of a missing message raises the
+target. One task then fetches batches until the fold has reached it. Live messages keep arriving meanwhile. A live
+message that cannot be applied yet is *early*. It waits in a queue, so that it need not be fetched too.
 
-A fold is only worth continuing if the log is still the one from which it was built. A log can be replaced while a
-process is disconnected, for example by an old copy of the servers' disks. So after each reconnect, and after any other
-sign of a replacement, the task first *verifies* that the log still has the latest applied message. Until then, every
-live message counts as early (architecture, rule 13).
+A fold is valid only for the log from which it was built. But the log can be replaced while a process is disconnected,
+for example by an old copy of the servers' disks. So after each reconnect, and after any other sign of a replacement,
+the task first *verifies* that the log still has the last message that was applied. Until then, every live message
+counts as early (architecture, rule 13).
 
-The whole and the filtered tailer catch up with this same loop. They differ only in their `CatchUpPolicy`.
+The whole and the filtered tailer both use this loop. They differ only in their `CatchUpPolicy`.
 """
 
 import asyncio
@@ -27,22 +27,28 @@ from exchange.streams.jetstream.messages import NatsLogEntry
 
 RETRY_S = 0.1
 _EARLY_BYTES, ENTRY_BYTES = 8 * 1024 * 1024, 512
-"""The limit on live messages that wait for earlier ones, and the overhead counted for each. The oldest are dropped."""
+"""The size limit of the queue of early messages, and the memory overhead that is counted for each message.
+
+Above the limit, the oldest messages are dropped from the queue, and are fetched instead.
+"""
 
 
 class TailerState(Enum):
-    """Whether a tailer's fold can be used. It starts as OPENING, and then alternates between the other two."""
+    """Whether a tailer's fold can be used. A tailer starts as OPENING, and then alternates between OPEN and PAUSED."""
 
     OPENING = auto()
-    """The fold has not yet reached the end that the log had at the start, so it is not valid."""
+    """The fold is not valid yet. It has not reached the end that the log had when the tailer started."""
     OPEN = auto()
-    """The fold is valid, and is kept up with its target."""
+    """The fold is valid, and missing messages are fetched."""
     PAUSED = auto()
     """The fold is valid, but nothing is fetched, so it grows out of date. The leader is still probed."""
 
 
 class LiveMessage(NamedTuple):
-    """A message that the leader has republished. Only a filtered tailer knows its `stream` and its `predecessor`."""
+    """A message that the leader has republished.
+
+    `predecessor` is the sequence number of the stream's previous message. Only a filtered tailer sets it and `stream`.
+    """
 
     entry: NatsLogEntry
     stream: str = ""
@@ -53,16 +59,16 @@ class CatchUpPolicy(Protocol):
     """The decisions that a catch-up leaves to its tailer."""
 
     needs_every_message: bool
-    """Whether the fold must keep up with the log's end, and may pass no message without applying it."""
+    """Whether the fold must keep up with the log's end, and apply every message without skipping any."""
 
     async def try_skip(self, *, is_forced: bool) -> bool:
-        """Search the index for a later fold to continue from. Return whether there was a search.
+        """Search the index for a later fold to skip to. Return whether the index was searched.
 
-        With `is_forced`, the fold cannot go on otherwise, because retention has removed its next message.
+        `is_forced` means that retention has removed the fold's next message, so that skipping is the only way forward.
         """
 
     def apply_early(self) -> int:
-        """Apply the early messages that can be applied now. Return the last sequence number to fetch next."""
+        """Apply the early messages that can be applied now. Return the sequence number to fetch up to."""
 
 
 class CatchUp:
@@ -72,7 +78,7 @@ class CatchUp:
         self, connection: Connection, log: NatsLogReader, known: KnownPartition, policy: CatchUpPolicy
     ) -> None:
         self.policy = policy
-        """A filtered tailer changes it when it becomes whole, which can happen during any await of a catch-up."""
+        """The current policy. It can change during any await, when a filtered tailer switches to the whole log."""
         self.state = TailerState.OPENING
         self.target = 0
         self.early: deque[LiveMessage] = deque()
@@ -84,7 +90,7 @@ class CatchUp:
         self._known = known
         self._early_bytes = 0
         self._verified_on = 0
-        """The generation of the connection on which the fold was last verified against the log, or 0 if that is due."""
+        """The `Connection.generation` in which the log was last verified, or 0 if it must be verified again."""
         self._is_due = asyncio.Event()
 
     @property
@@ -152,7 +158,7 @@ class CatchUp:
         if self.state is TailerState.OPENING and not known.fold.sequence:
             known.fold = await self._log.find_fold()
             self.index_searched_at = asyncio.get_running_loop().time()
-        first_target = self.target  # a slow reader of a busy log may never reach the latest one
+        first_target = self.target  # a slow reader of a busy log might never reach the moving target
         while True:
             while self.needs_verifying:
                 await self._verify()
@@ -186,7 +192,7 @@ class CatchUp:
         try:
             await self._log.verify(sequence, clock.reading)
         except HistoryRemovedError:
-            # A filtered tailer fails only if it has missed something, which its next skip shows.
+            # A filtered tailer can continue if no removed message was for its streams. Its next skip checks that.
             if self.policy.needs_every_message:
                 raise
         self._verified_on = generation

@@ -1,7 +1,10 @@
 """The JetStream engine's `StreamClient`: one connection, a fold of each partition in use, and claims (decision 20).
 
-Safety comes from the fold, which ignores every append that lacks the stream's highest fencing token. Probes only decide
-whether a claim is attempted. They are core NATS requests, so a leader election does not make an owner look dead.
+Before it claims a stream, a client *probes* the current owner, to ask whether the stream is still in use. A probe is a
+core NATS request, which needs no leader. So a leader election does not make an owner look dead.
+
+A probe only decides whether a claim is attempted, and a wrong verdict is safe. The fold ignores every append that lacks
+the stream's highest fencing token.
 """
 
 import asyncio
@@ -47,11 +50,11 @@ _LINGER_S = 2.0
 """How long `close` waits for staged records to become durable."""
 _PROBE_TIMEOUT_S = 0.5
 _SAMPLE_TIMEOUT_S, _SAMPLE_SENDS = 3.0, 12
-"""A direct get goes to a random server, which may have failed."""
+"""The timeout of a sample, and how often its request is sent. Each send goes to a random server, which may be down."""
 _DRAIN_TIMEOUT_S = 0.25
-"""How long an owner that has released a stream delays its answer while its last records become durable."""
+"""How long the owner of a released stream delays its answer to a probe, so that its last records can become durable."""
 _SILENCE_GAP_S = 5.0
-"""Unanswered probes that are further apart than this do not add up to one silence."""
+"""The longest gap between two unanswered probes of an owner that still counts as one continuous silence."""
 _HELD, _FREE = b"held", b"free"
 log = logger()
 
@@ -68,7 +71,7 @@ class _Partition:
         self._connection = connection
         self._deliveries: list[asyncio.Task[None]] = []
         self._unshared: list[JetStreamPublication] = []
-        """The replicas' publications that are not open yet. One task opens them, and runs while there are any."""
+        """The replicas' publications that are not open yet. One task opens them, and runs until this list is empty."""
 
     @property
     def reason(self) -> str:
@@ -79,7 +82,11 @@ class _Partition:
         return [stream for subscription in self.subscriptions for stream in subscription.followed]
 
     def list_written_streams(self) -> list[str]:
-        """Leave out the streams that are released and durable, or a gateway would follow every session it ever had."""
+        """Return the streams that this process still writes.
+
+        A released stream is left out once its records are durable. Otherwise a gateway would keep following every
+        session that it has ever served.
+        """
         publications = self.outbox.publications.values()
         return [it.name for it in publications if not it.lost and (it.retained_bytes or not it.is_released)]
 
@@ -102,14 +109,17 @@ class _Partition:
             self._connection.spawn(self._share_all())
 
     async def _share_all(self) -> None:
-        """Open the publications in rounds, because one news item opens a stream for every member."""
+        """Open the pending publications in limited batches. One news item can open a stream for every member."""
         while publications := self._unshared[:ROUND_STREAMS]:
             await retry_until_connected(partial(self.tailer.start_following, [each.name for each in publications]))
             await self._share_round(publications)
             self._unshared[: len(publications)] = [each for each in publications if not each.is_open]
 
     async def _share_round(self, publications: Sequence[JetStreamPublication]) -> None:
-        """Share the streams and open their publications, up to the first whose message seems to be lost."""
+        """Send a `Share` for each stream that needs one, and open each publication once the fold shows it as shared.
+
+        Stop at the first stream whose `Share` times out. The caller retries the rest.
+        """
         for publication in publications:
             if not self._is_shared(publication.name):
                 self.outbox.send(Share(self.name, publication.name))
@@ -121,7 +131,7 @@ class _Partition:
             self.tailer.known.wake_waiters()
 
     def _is_shared(self, stream: str) -> bool:
-        """Return whether replicas may write a stream. Raises StreamClientError if they never can."""
+        """Return whether a stream is open to replicas. Raises StreamClientError if a single writer has claimed it."""
         state = self.tailer.known.state_of(stream)
         if state.fencing_token:
             raise StreamClientError(f"{self.name} {stream} has a single writer and cannot have replicas")
@@ -143,8 +153,8 @@ class _Partition:
 class JetStreamClient:
     """Connects one process to all partitions of a venue. `StreamClient` documents the methods.
 
-    The server restricts writes by stream, but reads only by partition. The client checks `access` in full, so that a
-    process behaves the same on both engines.
+    The NATS server checks read permissions only per partition. The client therefore checks `access` per stream itself,
+    so that a process behaves the same on both engines.
     """
 
     def __init__(self, address: JetStreamAddress, process: str, access: Iterable[Access], limits: StreamLimits) -> None:
@@ -185,7 +195,7 @@ class JetStreamClient:
         known, identity = partition.tailer.known, self._ownership.identity
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
             await known.wait_for_change()
-        # The fold also has the streams whose claims were cancelled too late.
+        # Check the fold's streams too. A cancelled claim may still have succeeded, and then has no publication.
         names = dict.fromkeys((*partition.outbox.publications, *known.fold.streams))
         owned = [name for name in names if known.state_of(name).owner == identity]
         for name in owned:
@@ -234,7 +244,11 @@ class JetStreamClient:
         partition.tailer.known.wake_waiters()
 
     async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
-        """Claim a stream. Waiting is routine for a writer that `takes_turns`, such as each node at its start."""
+        """Claim a stream, and retry until its owner has released it or is gone.
+
+        The wait is logged as a warning, unless `takes_turns` says that waiting is routine. That is so for a stream that
+        several processes write one after the other, such as the nodes at start-up.
+        """
         report, logged = log.info if takes_turns else log.warning, ""
         while True:
             try:
@@ -258,7 +272,10 @@ class JetStreamClient:
         is_wanted: bool = False,
         preempts: bool = False,
     ) -> JetStreamPublication:
-        """Take ownership of a stream. With `is_wanted` it takes over from a silent owner, with `preempts` from any."""
+        """Take ownership of a stream.
+
+        With `is_wanted`, take it over from an owner that does not answer. With `preempts`, take it over from any owner.
+        """
         opened = self._partition(partition)
         self._check_may_write(opened, stream)
         former = opened.outbox.publications.get(stream)
@@ -332,7 +349,7 @@ class JetStreamClient:
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
-        """Return the last record of the stream's latest message, which no fold has checked."""
+        """Return the last record of the stream's latest message. It bypasses the fold, so it may be a duplicate."""
         self._check_may_read(partition, (stream,))
         subject = self._connection.subjects.sample(partition, stream)
         (reply,) = await self._connection.request_many(subject, b"", _SAMPLE_TIMEOUT_S, lambda _: True, _SAMPLE_SENDS)
@@ -356,7 +373,7 @@ class JetStreamClient:
         return PartitionState(EPOCH, fold.end, fold.end, ends, ends)
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
-        """Return the ends of some streams, which this client follows for as long as it keeps asking."""
+        """Return the ends of some streams. The client follows these streams for as long as the caller keeps polling."""
         self._check_may_see_ends(partition, streams)
         tailer = self._partition(partition).tailer
         await tailer.start_following(streams)
@@ -389,7 +406,10 @@ class _Silence(NamedTuple):
 
 
 class Ownership:
-    """The claims of one client. `find_publication` returns its current publication of a (partition, stream)."""
+    """Makes one client's claims, and answers other clients' probes.
+
+    `find_publication(partition, stream)` returns the client's current publication of a stream.
+    """
 
     def __init__(
         self,
@@ -459,7 +479,7 @@ class Ownership:
         try:
             answer = await self._connection.request(subject, msgspec.msgpack.encode(probe), _PROBE_TIMEOUT_S)
         except NoRespondersError:
-            if process == self._connection.process:  # this process's predecessor has exited
+            if process == self._connection.process:  # an earlier run of this same process, which has exited
                 return
         except ConnectionError:
             pass

@@ -1,7 +1,8 @@
 """A process's connection to a NATS cluster, which fails over between its servers.
 
-It replaces the reconnect logic of nats-py, which waits for its send buffer to drain and so hangs on a paused server.
-Messages that are in flight during a failover are lost. Every user of the connection detects that and retries.
+This module replaces the reconnect logic of nats-py. That logic waits for the send buffer to drain, and so hangs on a
+paused server. Messages that are in flight during a failover are lost. Every user of the connection detects such a loss
+and retries.
 """
 
 import asyncio
@@ -37,16 +38,22 @@ from exchange.telemetry.log import logger
 
 _RETRY_S = 0.1
 _BEAT_S = 0.5
-"""The interval of the periodic checks of all logs. They share one timer, because a wake-up costs more than a check."""
+"""The interval of the *beat*, the timer that runs the periodic checks of all logs.
+
+The checks share one timer, because waking the process costs more than a check.
+"""
 _REVIEW_PAUSE_S = 1.0
 """The least time between two searches for a better server."""
 _QUIET_S = 5.0
-"""Without a failed request, a search starts at this interval if nothing has arrived or the server is a substitute."""
+"""The interval at which the connection looks for a better server even though no request has failed.
+
+It does so only if nothing has arrived during the interval, or if its current server is not its first choice.
+"""
 _PENDING_BYTES = 64 * 1024 * 1024
-"""Received bytes that may wait for one subscription's handler. Further messages are dropped."""
+"""The most received bytes that may be queued for one subscription's handler. Further messages are dropped."""
 log = logger()
-# nats-py upgrades to TLS without telling its stream protocol, so asyncio would print this at every disconnect.
-# Only the text identifies asyncio's warning.
+# Suppress a warning that asyncio would print at every disconnect, because nats-py upgrades to TLS without telling its
+# stream protocol. The warning can be recognized only by its text.
 logging.getLogger("asyncio").addFilter(lambda record: "eof_received() has no effect" not in record.getMessage())
 
 Headers = dict[str, str] | None
@@ -67,10 +74,10 @@ class _Request:
     def __init__(self, is_last: Callable[[Msg], bool]) -> None:
         self.is_last = is_last
         self.replies: list[Msg] = []
-        """If the request was sent more than once, the replies to only the send that was answered first."""
+        """The replies so far. If the request was sent more than once, only the first send to be answered counts."""
         self.answered_at: MonotonicSeconds = 0.0
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        """False if the connection was lost."""
+        """Resolves to True when the last reply has arrived, or to False if the connection is lost."""
 
 
 class _TracedServer(msgspec.Struct):
@@ -89,7 +96,7 @@ class _TraceEvent(msgspec.Struct):
 
 
 def _find_final_server(message: Msg) -> str | None:
-    """Return the server that sent a trace event, unless it forwarded the traced message."""
+    """Return the server that sent a trace event, or None if that server only forwarded the traced message."""
     event = msgspec.json.decode(message.data, type=_TraceEvent)
     return None if any(step.type == "eg" for step in event.events) else event.server.name
 
@@ -110,7 +117,7 @@ class Connection:
         self.reason = "not connected yet"
         """The reason that there is no connection, or ""."""
         self.is_cluster_unreachable = False
-        """Whether an attempt to connect has failed at every server since the last connection."""
+        """Whether every server has been tried without success since the last connection."""
         self.generation = 0
         """The number of connections made so far."""
         self.max_payload = 0
@@ -118,10 +125,10 @@ class Connection:
         self.inbox = f"{self.subjects.inbox(process)}.{self.instance}"
         """The prefix of this connection's reply subjects."""
         self.on_beat: list[Callable[[], None]] = []
-        """Called twice a second."""
+        """The callbacks that run at each beat, which is twice a second."""
         self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
         self._changed_subjects: set[str] = set()
-        """The subjects whose subscription at the current server may not match `_handlers` yet."""
+        """The subjects that may still have to be subscribed or unsubscribed at the server, to match `_handlers`."""
         self._requests: dict[str, _Request] = {}
         self._request_ids = itertools.count()
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
@@ -147,7 +154,7 @@ class Connection:
         return self._closing or self.failed.done()
 
     def find_server_failure(self, url: str) -> str | None:
-        """Return why a server could not be connected to, if the connection is still looking for one."""
+        """Return why connecting to the server at `url` failed, or None unless all servers are unreachable."""
         return self._chooser.failures.get(url) if self.is_cluster_unreachable and not self.is_stopped else None
 
     def start(self) -> None:
@@ -237,11 +244,13 @@ class Connection:
         max_sends: int = 1,
         headers: Headers = None,
     ) -> list[Msg]:
-        """Return the replies to a request up to the last one. Raises ConnectionError after `timeout_s` without any.
+        """Send a request, and return its replies up to the one for which `is_last` is true.
 
-        A request that seems lost is repeated, about `max_sends` times in all. Time in which replies arrive, or may be
-        waiting behind other messages, does not count. If `payload` is a function, it builds each send, given
-        `ResendPolicy.batch_divisor`.
+        Raises ConnectionError after `timeout_s` without a reply. The timeout does not run while replies are arriving,
+        or while they may be queued behind other incoming messages.
+
+        A request that seems lost is sent again, about `max_sends` times in all. If `payload` is a function, it is
+        called for each send with `ResendPolicy.batch_divisor`, so that a retry can ask for a smaller batch.
         """
         if self.reason:
             raise ConnectionError(self.reason)
@@ -289,9 +298,10 @@ class Connection:
     async def request_traced(
         self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
     ) -> tuple[str, list[Msg]]:
-        """Send a request that the servers answer themselves. Return the name of the one that got it, and its replies.
+        """Send a request to the NATS servers' own API. Return the name of the server that received it, and the replies.
 
-        There are no replies if that server did not finish them in time. Raises ConnectionError if none got it.
+        The list of replies is empty if that server did not send them all in time. Raises ConnectionError if no server
+        received the request.
         """
         trace = _Request(lambda event: _find_final_server(event) is not None)
         inbox, replies = f"{self.inbox}.{next(self._request_ids)}", []
@@ -326,7 +336,7 @@ class Connection:
                 callback()
 
     def doubt_server(self) -> None:
-        """Report that a request has failed. If the server is the cause, the connection moves to another."""
+        """Report a failed request. This starts a search for a better server, in case the current one is the cause."""
         self._is_doubted.set()
 
     async def _stay_connected(self) -> None:
@@ -345,7 +355,7 @@ class Connection:
                 await asyncio.sleep(_RETRY_S)
                 continue
             if lost is not None:
-                self.doubt_server()  # it may be one that has not been surveyed
+                self.doubt_server()  # a reconnect takes any server, without checking that it reaches the leaders
             self.is_cluster_unreachable, lost, logged = False, link.url, ""
             try:
                 await self._use(link)
@@ -362,7 +372,7 @@ class Connection:
         if len(self.address.servers) > 1:
             tasks.append(self.spawn(self._review_server(link)))
         try:
-            # The client reports no event for a connection whose send buffer does not drain.
+            # Poll, because nats-py reports no event when it loses a connection whose send buffer does not drain.
             while client.is_connected and not any(task.done() for task in tasks):
                 await asyncio.wait(tasks, timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
                 link.note_progress()
@@ -378,10 +388,10 @@ class Connection:
             log.warning("NATS disconnected", reason=self.reason)
 
     async def _review_server(self, link: ServerLink) -> None:
-        """Return once `_better` is set.
+        """Keep looking for a better server than the current one. Return after storing one in `_better`.
 
-        A process also leaves another node's server when its own works again. Otherwise the loss of that other node
-        would interrupt it.
+        A process also moves back to its own node's server once that server works again. If it stayed with another
+        node's server, the loss of that other node would interrupt it.
         """
         while not _is_cancelled():
             received = link.client.stats["in_msgs"]

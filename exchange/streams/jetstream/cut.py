@@ -1,13 +1,14 @@
-"""Chooses where a backup ends in each log of a trading cluster, so that it has no effect without its cause.
+"""Chooses where a backup of a running cluster ends in each log, so that it contains no effect without its cause.
 
-The logs have different leaders, whose clocks may differ by more than the time from a cause to its effect. The cut
-therefore uses no clock. A cause is committed before its effect is written (architecture, rule 3). So if the end of the
-effect's log is read first, and that of the cause's log afterwards, the second includes the cause of everything below
-the first. The ends are read in stages, against the flow of the records: journals and checkpoints first, orders last.
+The logs have different leaders, whose clocks may differ by more than the time from a cause to its effect. So the cut
+cannot be chosen by time. It relies on order instead: a cause is committed before its effect is written (architecture,
+rule 3). For example, suppose that the end of a user partition is read first, and the end of a symbol partition
+afterwards. The symbol partition's end then includes the trade behind every report below the user partition's end. The
+ends are therefore read in stages, against the flow of the records: journals and checkpoints first, orders last.
 
 Some records flow the other way. The ledger grants budgets to the matchers, an operator's command leads to records in
-any partition, and a session's claim on its journal leads to claims on its order streams. These are rare compared with
-the few milliseconds that the stages take. If one was stored meanwhile, the cut is discarded and taken again.
+any partition, and a session's claim on its journal leads to claims on its order streams. Such records are rare, and the
+stages take only a few milliseconds. If one is stored during the stages, the cut is discarded and taken again.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -21,11 +22,11 @@ READINGS = len(_STAGES) + 2
 """The number of times that all ends are read: before the stages, once for each, and after them."""
 
 Readings = Sequence[Mapping[str, int]]
-"""The last sequence number of every log at each reading. A reading begins after the one before has ended."""
+"""A list of readings, each with the last sequence number of every log. Successive readings do not overlap in time."""
 
 
 def _find_reading(partition: str) -> int:
-    """Return the index of the reading that gives a partition's end."""
+    """Return the index of the reading from which the cut takes a partition's end."""
     kind = PartitionKind.of(partition)
     return next(index for index, stage in enumerate(_STAGES, 1) if partition in stage or kind in stage)
 
@@ -37,24 +38,29 @@ def select_ends(readings: Readings) -> dict[str, int]:
 
 @dataclass(frozen=True, slots=True)
 class Writers:
-    """Says who writes a stream, given its partition and its name. `find_input` returns a decoder's input partition."""
+    """Functions that say who writes a stream. Each takes the partition and the stream's name.
+
+    `is_operator` returns whether operator commands write the stream. `find_input` returns the input partition of the
+    decoder that writes it, or None if no decoder does.
+    """
 
     is_operator: Callable[[str, str], bool]
     find_input: Callable[[str, str], str | None]
 
 
 def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: Writers) -> str:
-    """Name a stream whose entry may separate an effect from its cause, or return "" if the cut is consistent.
+    """Check whether the cut may contain an effect without its cause. Return the offending stream, or "" if none.
 
-    `entries` are those of any logs from the first reading to the last.
+    `entries` are the messages that the logs stored between the first reading and the last.
     """
     for entry in entries:
         if not isinstance(attempt := entry.attempt, Append | Claim):
             continue
         partition, stream, own = attempt.partition, attempt.stream, _find_reading(attempt.partition)
-        if entry.sequence > readings[own][partition]:  # a cause that the cut lacks
+        if entry.sequence > readings[own][partition]:  # outside the cut, but its effects may be inside
             crosses = partition == SESSION if isinstance(attempt, Claim) else writers.is_operator(partition, stream)
-        elif (source := writers.find_input(partition, stream)) not in (None, partition):  # an effect that it has
+        # inside the cut, and caused in another partition
+        elif (source := writers.find_input(partition, stream)) not in (None, partition):
             assert source is not None
             crosses = entry.sequence > readings[_find_reading(source) - 1][partition]
         else:

@@ -1,8 +1,10 @@
 """Reads the start-up streams without the rest of their log, and maintains their excerpts (decision 70).
 
-Processes read the permanent streams and the plan log from position 0 at every start. Their messages are spread over the
-whole log, and a server loads a file of 8 MiB to return one. The indexers therefore copy them into a few large messages,
-the excerpts, which each index entry lists. An excerpt is only a cache: without it, a reader fetches the originals.
+The start-up streams are the permanent streams and the plan log. Processes read them from position 0 at every start.
+Their messages are spread over the whole log, and a server loads a file of 8 MiB to return a single message. The
+indexers therefore copy these messages into a few large ones, the excerpts. Each index entry lists all excerpts.
+
+An excerpt is only a cache. If it is missing, a reader fetches the original messages.
 """
 
 import asyncio
@@ -27,7 +29,10 @@ from exchange.streams.jetstream.publication import MESSAGE_BYTES
 from exchange.streams.jetstream.subjects import is_permanent_stream
 
 PLAN_LOG = "venue"
-"""The start-up stream of the command partition. It has no placements, because retention spares that whole log."""
+"""The name of the plan log, which is a start-up stream of the command partition.
+
+It is not a permanent stream, and so has no placements. Retention removes nothing from the command partition anyway.
+"""
 _CONCURRENT_REQUESTS = 32
 
 
@@ -44,18 +49,18 @@ class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 _Batch = tuple[list[PlacedAppend], End]
-"""Some messages, and the partition position up to which no other is needed."""
+"""The messages found by one read, and the partition position up to which that read is complete."""
 
 
 def is_startup_stream(partition: str, stream: str) -> bool:
-    """Return whether a stream has excerpts."""
+    """Return whether a stream is a start-up stream, whose records are copied to excerpts."""
     return is_permanent_stream(stream) or (partition, stream) == (COMMAND, PLAN_LOG)
 
 
 class StartupReader:
-    """Reads some start-up streams from the position `first`, up to the end that `fold` has now.
+    """Reads some start-up streams from the partition position `first`, up to the current end of `fold`.
 
-    A read raises LogError or ConnectionError. It can be repeated after the latter.
+    A read raises LogError or ConnectionError. After a ConnectionError, the read can be retried.
     """
 
     def __init__(self, fold: PartitionFold, streams: Collection[str], first: Position = Position(0)) -> None:
@@ -66,9 +71,9 @@ class StartupReader:
         self._is_excerpted = _have_all(fold.excerpts, self._ends)
         self._missing: Excerpt | None = None
         self._placing = self._view
-        """The state whose placements were used last."""
+        """The fold whose placements `_try_placements` used last."""
         self._cursor: PartitionFold | None = None
-        """The state at which the last search has stopped."""
+        """The fold at which `_search` stopped, and from which its next call continues."""
 
     @property
     def is_done(self) -> bool:
@@ -77,7 +82,7 @@ class StartupReader:
 
     async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
         """Return the next batch, which may be empty. Its first message may start before `position`."""
-        # The sources are tried in the order of their cost.
+        # Try the cheapest source first.
         found, end = await self._try_excerpts(log) or await self._try_placements(log) or await self._search(log)
         first, self.position = self.position, min(max(self.position, end), self._view.end)
         return [it for it in found if it.attempt.stream in self._ends and first < it.placement.end <= self.position]
@@ -94,7 +99,7 @@ class StartupReader:
         return found
 
     async def _try_excerpts(self, log: NatsLogReader) -> _Batch | None:
-        """Read the excerpt at `position`. Return None if the next records may be in no readable excerpt."""
+        """Read the excerpt that covers `position`. Return None if the next records must come from another source."""
         excerpt = next((it for it in self._view.excerpts if it.end > self.position), None)
         if excerpt is None:
             return ([], self._view.end) if self._is_excerpted else None
@@ -106,7 +111,7 @@ class StartupReader:
         return None
 
     async def _try_placements(self, log: NatsLogReader) -> _Batch | None:
-        """Read the original messages by their sequence numbers. Return None if no index entry lists those."""
+        """Fetch the original messages that the placements point to. Return None if no placements cover `position`."""
         if not all(map(is_permanent_stream, self._ends)):
             return None
         if self._view.places(self.position):
@@ -119,7 +124,7 @@ class StartupReader:
         return found, found[-1].placement.end if found else self._placing.end
 
     async def _search(self, log: NatsLogReader) -> _Batch:
-        """Fold one batch, from the last index entry before the next record."""
+        """Skip to the last index entry before the streams' next record, and fold one batch of the log from there."""
         if self._cursor is None:
             self._cursor = await log.find_fold(lambda it: it.end <= self.position)
         fold = self._cursor
@@ -142,13 +147,16 @@ class StartupReader:
 
 
 def find_excerpt_start(fold: PartitionFold, stream: str, first: int) -> Position:
-    """Return the position at which the excerpt with a stream's record `first` starts, or else the end of the last."""
+    """Return the partition position at which the excerpt that contains a stream's record `first` starts.
+
+    If no excerpt contains the record, return the end of the last excerpt.
+    """
     earlier = takewhile(lambda excerpt: excerpt.stream_ends.get(stream, 0) <= first, fold.excerpts)
     return Position(max((excerpt.end for excerpt in earlier), default=0))
 
 
 async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, first: int) -> list[bytes]:
-    """Return a batch of a stream's payloads from `first`, or none if no excerpt has that record."""
+    """Return a batch of a stream's payloads from `first`, or an empty list if no excerpt has that record."""
     excerpt = next((it for it in fold.excerpts if it.stream_ends.get(stream, 0) > first), None)
     found = [] if excerpt is None else await _fetch_excerpt(log, excerpt)
     runs = (run for placed in found if placed.attempt.stream == stream for run in placed.list_runs())
@@ -156,7 +164,7 @@ async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, f
 
 
 async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedAppend]:
-    """Return an excerpt's messages, or none if retention has removed it or the server that answers lacks it."""
+    """Return an excerpt's messages, or an empty list if it has been removed or the answering server lacks it."""
     data = await log.fetch_content(excerpt.sequence)
     try:
         return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(EXCERPT)), type=list[PlacedAppend])
@@ -165,7 +173,7 @@ async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedApp
 
 
 async def _fetch_placed(log: NatsLogReader, placements: Sequence[Placement], first: int) -> list[PlacedAppend]:
-    """Return a batch of the messages that `placements` locate from position `first` on, or none if there are none."""
+    """Fetch a batch of the messages that `placements` point to, starting at the partition position `first`."""
     start = bisect_right(placements, first, key=lambda placement: int(placement.end))
     if start == len(placements):
         return []
@@ -201,17 +209,17 @@ def _list_startup_ends(fold: PartitionFold) -> dict[str, int]:
 
 
 def has_expired_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
-    """Return whether retention removes any of the excerpts that `fold` lists."""
+    """Return whether any excerpt that `fold` lists is below the floor, so that retention removes it."""
     return any(excerpt.sequence < floor.sequence for excerpt in fold.excerpts)
 
 
 def needs_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
-    """Return whether any record of a start-up stream is in no excerpt that retention keeps."""
+    """Return whether excerpts must be written, because some are below the floor or the newest records have none yet."""
     return has_expired_excerpts(fold, floor) or not _have_all(fold.excerpts, _list_startup_ends(fold))
 
 
 async def update_excerpts(connection: Connection, log: NatsLogReader, fold: PartitionFold) -> None:
-    """Store the excerpts that `fold` needs, and list them in it. Raises LogError or ConnectionError."""
+    """Store any missing excerpts, and list them in `fold.excerpts`. Raises LogError or ConnectionError."""
     floor = log.floor.fold
     if not needs_excerpts(fold, floor):
         return
@@ -220,7 +228,7 @@ async def update_excerpts(connection: Connection, log: NatsLogReader, fold: Part
         fold.excerpts = listed
         if not needs_excerpts(fold, floor):
             return
-    # The last excerpt is written again with the new records, so that all others are full.
+    # Rewrite the last excerpt together with the new records, so that every excerpt but the last is full.
     excerpts = [] if has_expired_excerpts(fold, floor) else fold.excerpts[:-1]
     reader = StartupReader(fold, _list_startup_ends(fold), Position(excerpts[-1].end if excerpts else 0))
     content: list[PlacedAppend] = []
@@ -230,7 +238,7 @@ async def update_excerpts(connection: Connection, log: NatsLogReader, fold: Part
             size = len(msgspec.msgpack.encode(placed))
             if content and content_bytes + size > MESSAGE_BYTES:
                 excerpts.append(await _store_excerpt(connection, log, content))
-                fold.excerpts = list(excerpts)  # after a failure, the next attempt continues from here
+                fold.excerpts = list(excerpts)  # after a failure, the retry continues from here
                 content, content_bytes = [], 0
             content.append(placed)
             content_bytes += size

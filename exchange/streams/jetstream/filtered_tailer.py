@@ -4,18 +4,18 @@ A filtered tailer subscribes to the subject of each stream that it *follows*. It
 alone, ahead of the partition's fold (`streams_ahead.py`). The fold gets no live messages. It stays correct, but falls
 behind.
 
-The fold is still needed if a message cannot be applied to its stream alone, as after a loss, or if a caller needs
-partition positions. For that, a filtered tailer has a tailer of the whole log, and changes one thing about how that
-catches up: the fold first *skips* to the last index entry before any record or claim of a followed stream that has not
-been seen. From there it reads every message. So there is one way to repair any loss, and the listener gets each record
-of a followed stream once, in order.
+The fold is still needed in two cases: if a message cannot be applied to its stream alone, as after a loss, and if a
+caller needs partition positions. For these cases, a filtered tailer contains a `LogTailer` of the whole log, and
+changes one step of its catch-up. The fold first *skips* ahead to an index entry: the last entry that precedes every
+unseen record or claim of the followed streams. From there, it reads every message. So any loss is repaired in the same
+way, and the listener gets each record of a followed stream once, in order.
 
-A lost message shows when the next one of its stream names an unknown predecessor. The loss of a stream's last message
-does not show, and the log's end does not reveal it either, because the other streams move that end. So the tailer
-regularly searches the log for such a message.
+A lost message is detected when the stream's next message names an unknown predecessor. But if the lost message was the
+stream's last, there is no next message. The log's end does not reveal the loss either, because the other streams move
+that end. So the tailer regularly searches the log for new messages of its silent streams.
 
-If its process comes to need every stream, or too many, the tailer stops filtering for good. The tailer of the whole log
-then subscribes, and continues with the same fold.
+If the process comes to need every stream, or too many streams, the tailer becomes *whole*: it stops filtering for good.
+The `LogTailer` then subscribes to all live messages, and continues with the same fold.
 """
 
 import asyncio
@@ -35,15 +35,21 @@ from exchange.streams.jetstream.known_partition import FoldListener
 from exchange.streams.jetstream.tailer import LogTailer
 
 _SILENCE_S = 1.25
-"""The time without a message after which the leader is probed, and the log is searched for a lost one."""
+"""The time without a message after which the tailer probes the leader, and searches the log for a lost message."""
 MAX_FOLLOWED_STREAMS = 1_000
-"""A tailer that needs more streams becomes whole, because nats-py runs a task for each subscription."""
+"""The most streams that a tailer follows one by one. If it needs more, it subscribes to the whole log instead.
+
+The reason is that nats-py runs a task for each subscription.
+"""
 _REVIEW_S = 10.0
-"""The interval at which unused streams are dropped, and the others are compared with the last index entry."""
+"""The interval at which the tailer drops unused streams, and checks the rest against the last index entry."""
 _MAX_LAG_MESSAGES = 10_000
-"""If the last index entry is older than this, the fold reads on. Otherwise the next command would wait for that."""
+"""The most messages by which the fold may trail the log's end after a skip. Beyond that, it fetches messages.
+
+This matters while no indexer writes index entries. The next operator command would have to wait for the whole lag.
+"""
 _RECENT_SKIP_S = 1.0
-"""For this long after a search of the index, another one would cost more than the messages that it could skip."""
+"""The minimum time between two searches of the index. An earlier search would cost more than the skip would save."""
 
 
 class StreamNeeds(Protocol):
@@ -60,18 +66,18 @@ class StreamNeeds(Protocol):
 
 
 class _Scope(Enum):
-    """The live messages that a tailer receives. It starts with the first scope, and never returns to it."""
+    """Which live messages a tailer receives. It starts with FOLLOWED_STREAMS, and may switch to WHOLE_LOG for good."""
 
     FOLLOWED_STREAMS = auto()
-    """The fold is current only after a `sync`."""
+    """Only the messages of the followed streams. The fold is up to date only after a `sync`."""
     WHOLE_LOG = auto()
-    """The tailer of the whole log does all the work, and every stream counts as followed."""
+    """All messages. The inner `LogTailer` does all the work, and every stream counts as followed."""
 
 
 class FilteredTailer:
-    """Keeps the followed streams of `known` current. It follows none at first.
+    """Keeps the followed streams in `known` up to date. It follows no stream at first.
 
-    Until it becomes whole, it takes the place of its `LogTailer` as the `CatchUpPolicy`.
+    While it filters, it replaces its inner `LogTailer` as the `CatchUpPolicy`.
     """
 
     needs_every_message = False
@@ -102,7 +108,7 @@ class FilteredTailer:
         await self._whole.sync()
 
     def can_read(self, stream: str) -> bool:
-        """Return whether the fold has placed all records of a stream, as far as a whole tailer would know them."""
+        """Return whether the fold is up to date for a stream, so that a read of the stream needs no `sync` first."""
         is_followed = self._scope is _Scope.WHOLE_LOG or stream in self._followed.names
         return is_followed and self.known.state_of(stream).end == self.known.fold.end_of(stream)
 
@@ -121,16 +127,16 @@ class FilteredTailer:
             elif not self._followed.names.issuperset(streams):
                 for stream in streams:
                     self._followed.subscribe(stream)
-                await self.sync()  # they are not followed yet, so the fold can skip their old messages
+                await self.sync()  # sync before following them, so that the fold can skip their old messages
         if not self._whole.is_open:
             await self.sync()
         for stream in streams:
             self.follow(stream)
 
     async def start_following_all(self) -> None:
-        """Become whole, for good. Raises like `sync`."""
+        """Stop filtering, and receive the whole log from now on. Raises like `sync`."""
         if self._scope is _Scope.FOLLOWED_STREAMS and self._whole.is_open:
-            await self.sync()  # this is the fold's last chance to skip
+            await self.sync()  # skip ahead first, because a tailer of the whole log cannot skip
         if self._scope is _Scope.FOLLOWED_STREAMS:  # another caller may have been faster
             self._scope = _Scope.WHOLE_LOG
             self._followed.drop_all()
@@ -141,7 +147,7 @@ class FilteredTailer:
     # --- live messages
 
     async def _on_live_message(self, stream: str, message: Msg) -> None:
-        if self._scope is _Scope.WHOLE_LOG:  # it arrived before its subscription ended
+        if self._scope is _Scope.WHOLE_LOG:  # a leftover from a per-stream subscription that has ended
             return
         try:
             assert message.headers is not None
@@ -176,17 +182,17 @@ class FilteredTailer:
         if now >= self._reviewed_at + _REVIEW_S:
             self._reviewed_at = now
             self._followed.drop_unused((*needs.list_read_streams(), *needs.list_written_streams()))
-            self._catch_up.start()  # its skip compares the streams with the last index entry
+            self._catch_up.start()  # a catch-up checks the followed streams against the last index entry
 
     async def _find_lost_message(self, awaited: Collection[str]) -> None:
         with suppress(ConnectionError):  # the probe of the leader reports an outage
             if await self._followed.has_lost_message(awaited, self.known.sequence_of):
-                await self.sync()  # later ones may be lost too
+                await self.sync()  # later messages may have been lost too
 
     # --- the policy of a catch-up
 
     async def try_skip(self, *, is_forced: bool) -> bool:
-        """Skip, unless the index has only just been searched. Return whether there was a search."""
+        """Skip ahead, unless the index was searched only a moment ago. Return whether the index was searched."""
         is_due = is_forced or self._loop.time() >= self._catch_up.index_searched_at + _RECENT_SKIP_S
         if is_due:
             await self._skip_unfollowed()
@@ -195,9 +201,9 @@ class FilteredTailer:
         return is_due
 
     async def _skip_unfollowed(self) -> None:
-        """Move the fold to the last index entry before the first record or claim that this tailer has missed.
+        """Move the fold to the last index entry that precedes every unseen record or claim of the followed streams.
 
-        Raises HistoryRemovedError if retention has removed a record or a claim that this tailer has not seen.
+        Raises HistoryRemovedError if retention has removed such a record or claim.
         """
         known = self.known
 
@@ -208,19 +214,22 @@ class FilteredTailer:
         if not misses_nothing(later):
             self._catch_up.raise_target(later.sequence)
             later = await self.log.find_fold(misses_nothing, after=known.fold.sequence)
-        # The tailer may have become whole meanwhile, or may follow another stream.
+        # Check again, because during the search the tailer may have stopped filtering, or followed another stream.
         if self._scope is _Scope.FOLLOWED_STREAMS and later.sequence > known.fold.sequence and misses_nothing(later):
             known.skip_to(later)
         known.ahead.drop_passed(known.fold)
 
     def _limit_lag(self) -> None:
-        """Have the fold read on if it is still far behind the log's end, as it is while no indexer works."""
+        """Raise the catch-up's target if the fold is still far behind the log's end, as when no indexer works."""
         info = self._whole.info
         last = max(self.known.latest_sequence, 0 if info is None else info.state.last_seq)
         self._catch_up.raise_target(last - _MAX_LAG_MESSAGES)
 
     def apply_early(self) -> int:
-        """Apply the early messages that now fit their streams, and leave the rest to the fold. Return its target."""
+        """Apply the early messages to their streams where possible, and leave the rest to the fold.
+
+        Return the sequence number to fetch up to.
+        """
         catch_up = self._catch_up
         for live in [catch_up.take_early() for _ in range(len(catch_up.early))]:
             if self._is_new(live) and not self._try_ahead(live):

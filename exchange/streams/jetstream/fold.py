@@ -21,22 +21,32 @@ from exchange.streams.venue_time import VenueClock
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""
 _MAX_PLACEMENTS = 1024
-"""A fold that has more placements drops the old ones at the next index entry."""
+"""The number of placements above which a fold drops its old ones, when it reaches the next index entry."""
 _KEPT_PLACEMENTS = 256
-"""The newest placements stay, because their messages may have been stored after that entry was encoded."""
+"""The number of newest placements that a fold keeps when it drops the old ones.
+
+Dropped placements must remain available in the index entry. The newest ones may be missing there, because more messages
+can be stored between the encoding of an entry and its arrival in the log.
+"""
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
-"""An index entry is due after either amount. A reader folds about this much before its first record."""
+"""The amount of log between two index entries, in messages or in bytes, whichever is reached first.
+
+A reader starts from an index entry, so it folds up to about this much before it reaches the record that it wants.
+"""
 _LOG_BYTES_PER_INDEX_BYTE = 10
-"""Index entries take at most a tenth of the log."""
+"""The minimum ratio of log bytes to index bytes. It keeps large index entries from taking over a tenth of the log."""
 _TRIMMED = b"trimmed:"
-"""The prefix of an index entry that lacks old placements. Without it, release 1.2 would miss their records."""
+"""The prefix of an index entry from which old placements have been dropped.
+
+It makes release 1.2 ignore the entry. That release expects all placements, and would miss the dropped ones' records.
+"""
 
 
 class StreamFold(msgspec.Struct, array_like=True, gc=False):
     """The state of one stream. It depends only on that stream's attempts.
 
-    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead_tag` is the tag of
-    the lead replica: the one that appended last.
+    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead_tag` is the tag of the
+    lead replica, which is the replica that appended last.
     """
 
     end: StreamEnd = StreamEnd(0)
@@ -46,9 +56,10 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
     lead_tag: str | None = None
 
     def apply(self, attempt: Attempt) -> int:
-        """Apply an attempt, and return the number of its trailing records that are appended.
+        """Apply an attempt, and return how many records it appends. These are always the attempt's last records.
 
-        Records after a gap are skipped, not an error: a leader election can lose a message, and its writer resends.
+        An append that would leave a gap is ignored. It is not an error, because a leader election can lose the
+        preceding message. The writer then resends both.
         """
         if isinstance(attempt, Append):
             if attempt.fencing_token != self.fencing_token:
@@ -71,7 +82,11 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
 
 
 class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The last `count` records of the message at `sequence` were appended from `position`, at `sequencing_time`."""
+    """Says which message holds some records, so that a reader can fetch them without folding the log.
+
+    The last `count` records of the message at `sequence` were appended at `sequencing_time`. The first of them got the
+    partition position `position`.
+    """
 
     sequence: int
     count: int
@@ -85,9 +100,10 @@ class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Excerpt(msgspec.Struct, array_like=True, frozen=True):
-    """The message at `sequence` has copies of the start-up streams' records, from the previous excerpt up to `end`.
+    """Locates an excerpt, which is a message with copies of the start-up streams' records (`excerpts.py`).
 
-    `stream_ends` has only the streams that have records in it.
+    The excerpt is stored at `sequence`. It covers the partition positions from the previous excerpt's end up to `end`.
+    `stream_ends` gives the end of each stream that has records in this excerpt.
     """
 
     sequence: int
@@ -98,11 +114,13 @@ class Excerpt(msgspec.Struct, array_like=True, frozen=True):
 class PartitionFold(msgspec.Struct, array_like=True):
     """The state of a partition after the message at `sequence`.
 
-    `clock` derives venue time from the leaders' timestamps, and `sequencing_time` is that of the last record.
-    `placements` locates the records of permanent streams from the position `placed_from` on. Earlier index entries and
-    the floor have the others. `excerpts` is not derived from the attempts: an indexer sets it for its index entries.
-    `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
-    `lost_ranges` are the positions that restores have skipped.
+    - `clock` derives venue time from the leaders' timestamps.
+    - `sequencing_time` is the sequencing time of the last record.
+    - `placements` locates the records of permanent streams, from the position `placed_from` on. Older placements are in
+      earlier index entries and in the floor.
+    - `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
+    - `lost_ranges` are the positions that restores have skipped.
+    - `excerpts` is not derived from the attempts. An indexer sets it, so that its index entries list the excerpts.
     """
 
     partition: str
@@ -154,7 +172,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
             self.placed_from = self.placements[0].position
 
     def places(self, position: int) -> bool:
-        """Return whether `placements` is complete from a position that is below the end."""
+        """Return whether a partition position is within the range that `placements` covers."""
         return self.placed_from <= position < self.end
 
     def is_fenced(self, entry: NatsLogEntry) -> bool:
@@ -192,7 +210,10 @@ def copy_fold(fold: PartitionFold) -> PartitionFold:
 
 
 def is_index_entry_due(messages: int, size: int, entry_size: int) -> bool:
-    """Return whether a log needs an index entry, `messages` of `size` bytes after one of `entry_size` bytes."""
+    """Return whether a log needs another index entry.
+
+    The previous entry had `entry_size` bytes. Since then, the log has grown by `messages` messages and `size` bytes.
+    """
     is_far = messages >= _INTERVAL_MESSAGES or size >= _INTERVAL_BYTES
     return is_far and size >= entry_size * _LOG_BYTES_PER_INDEX_BYTE
 

@@ -12,23 +12,23 @@ from exchange.streams.jetstream.subjects import is_permanent_stream
 
 
 class FollowedStreams:
-    """Subscribes to the subject of each stream in `names`, and passes its messages to `on_message` with that name."""
+    """Subscribes to the subject of each stream in `names`, and calls `on_message(stream, message)` for its messages."""
 
     def __init__(
         self, connection: Connection, log: NatsLogReader, on_message: Callable[[str, Msg], Awaitable[None]]
     ) -> None:
         self.names: set[str] = set()
         self.subscribed: set[str] = set()
-        """`names`, and the streams that are about to be added."""
+        """The streams that have a NATS subscription: those in `names`, and those that are about to be added to it."""
         self._connection = connection
         self._log = log
         self._on_message = on_message
         self._recent: set[str] = set()
         """The streams that were in use at the last call of `drop_unused`, or have been since."""
         self._heard: set[str] = set()
-        """The streams that have had a message since the last search."""
-        self._turns: deque[str] = deque()
-        """The streams without a subscriber that have yet to be searched in this round."""
+        """The streams that have had a message since the last call of `has_lost_message`."""
+        self._unchecked: deque[str] = deque()
+        """The streams without a subscriber that `has_lost_message` has yet to check in its current round-robin pass."""
 
     def add(self, stream: str) -> None:
         """Follow a stream, or note that it is still in use."""
@@ -65,14 +65,15 @@ class FollowedStreams:
         return self._connection.subjects.live_stream(self._log.partition, stream)
 
     async def has_lost_message(self, awaited: Collection[str], sequence_of: Callable[[str], int]) -> bool:
-        """Return whether the log has a message of a silent stream that has not arrived.
+        """Search the log for a lost message of the streams that have been silent, and return whether there is one.
 
-        A subscriber may be waiting for that message, so each call covers all `awaited` streams. The others may be
-        many, and take turns. `sequence_of` returns the sequence number up to which a stream is known.
-        Raises ConnectionError.
+        Each call checks all silent streams in `awaited`, because a subscriber may be waiting for their messages. There
+        can be many other silent streams, so each call checks only one of them, round-robin.
+
+        `sequence_of` returns the sequence number up to which a stream has been applied. Raises ConnectionError.
         """
         silent, self._heard = self.names - self._heard, set()
-        streams = silent.intersection(awaited) | self._take_turn(silent.difference(awaited))
+        streams = silent.intersection(awaited) | self._pick_next(silent.difference(awaited))
         # One request covers all permanent streams, which are silent nearly always.
         permanent = self._connection.subjects.log(self._log.partition, "permanent.>")
         groups: dict[str, list[str]] = {}
@@ -85,10 +86,10 @@ class FollowedStreams:
                 return True
         return False
 
-    def _take_turn(self, streams: set[str]) -> set[str]:
-        """Return the one of `streams` whose turn it is, unless there are none."""
-        while self._turns and self._turns[0] not in streams:
-            self._turns.popleft()
-        if not self._turns:
-            self._turns.extend(sorted(streams))
-        return {self._turns.popleft()} if self._turns else set()
+    def _pick_next(self, streams: set[str]) -> set[str]:
+        """Return a set with the next of `streams` in round-robin order. It is empty if `streams` is."""
+        while self._unchecked and self._unchecked[0] not in streams:
+            self._unchecked.popleft()
+        if not self._unchecked:
+            self._unchecked.extend(sorted(streams))
+        return {self._unchecked.popleft()} if self._unchecked else set()

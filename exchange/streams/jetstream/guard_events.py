@@ -1,6 +1,7 @@
 """The observations that `GuardPolicy` takes, and the actions that it returns.
 
-A `link` is the URL of a neighbouring server, to which this node connects. A `neighbour` is the name of that server.
+Each node connects to two other nodes' servers, its neighbours. A field named `link` is the URL of such a server, and a
+field named `neighbour` is its name. "The server" is the node's own NATS server.
 """
 
 from collections.abc import Collection, Mapping
@@ -14,16 +15,19 @@ from exchange.telemetry.status import SlowServer
 
 
 class Bulletin(msgspec.Struct):
-    """What a node sends to the others in each round. It gets through a link on which status polls time out."""
+    """The state of a node's own server, which the node sends to the other nodes in each round.
+
+    A bulletin is small, so it gets through even on a congested link on which status polls time out.
+    """
 
     server: str
     sent_at: MonotonicSeconds
-    """Orders the copies that arrive on different paths."""
+    """The sender's monotonic time. Copies arrive by two paths, so the receiver uses it to ignore outdated bulletins."""
     sync_s: float
     is_stalled: bool
     hands_over: bool
     lags_behind: set[str]
-    """The leaders with which the server is catching up."""
+    """The names of the leaders that the server has been lagging behind for several rounds."""
     slowness: SlowServer | None
 
 
@@ -42,7 +46,7 @@ class Stopped:
 
 @dataclass(frozen=True, slots=True)
 class GroupFound:
-    """A neighbour has named the servers of a log."""
+    """A neighbour has reported which servers store a partition's log."""
 
     partition: str
     servers: set[str]
@@ -53,25 +57,25 @@ class RoundEnded:
     """The node's state at the end of a round."""
 
     sync_s: float | None
-    """The time of the latest sync, or None if it has not returned."""
+    """The seconds that the latest test sync of the disk took, or None if that sync has not returned yet."""
     logs: Mapping[str, LogInfo]
-    """The latest report of each log that has one, by partition."""
+    """The latest info of each log whose leader answers, by partition."""
     heard_at: MonotonicSeconds
-    """When the server has last answered a neighbour, however late."""
+    """When the server last answered a request sent through a neighbour, even if that answer was overdue."""
     reaches_only_further_servers: bool
     """Whether the node is connected to the cluster, but to neither neighbour."""
 
 
 @dataclass(frozen=True, slots=True)
 class HomeChecked:
-    """The result of `Measure` through the node's own server."""
+    """A result of `Measure`: whether the server answered its own node promptly."""
 
     is_prompt: bool
 
 
 @dataclass(frozen=True, slots=True)
 class RoundTripsMeasured:
-    """The result of `Measure` from one neighbour: the seconds for each server, or infinity if it is overdue."""
+    """A result of `Measure`: the round-trip time from one neighbour to each server, or infinity if it is overdue."""
 
     link: str
     seconds: Mapping[str, float]
@@ -79,7 +83,7 @@ class RoundTripsMeasured:
 
 @dataclass(frozen=True, slots=True)
 class SoundnessAnswered:
-    """The result of `AskSoundness`: the servers whose nodes vouch for them."""
+    """The result of `AskSoundness`: the servers whose nodes have reported them healthy."""
 
     sound: set[str]
 
@@ -93,7 +97,7 @@ class SuspensionTried:
 
 @dataclass(frozen=True, slots=True)
 class Resumed:
-    """The result of a `Resume` that has found the server's process. Otherwise there is none."""
+    """The result of a successful `Resume`. If the server's process is not found, no observation follows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +109,10 @@ class LinkTestDue:
 
 @dataclass(frozen=True, slots=True)
 class LinkTested:
-    """The result of `ProbeLink`."""
+    """The result of `ProbeLink`.
+
+    `has_passed` is for this node's own transfer, and `have_others_passed` for the transfer between two other nodes.
+    """
 
     link: str
     has_passed: bool
@@ -153,7 +160,7 @@ class Measure:
 
 @dataclass(frozen=True, slots=True)
 class AskSoundness:
-    """Ask the nodes of `servers` whether this node may count on them."""
+    """Ask the nodes of `servers` whether their disks and servers are healthy, so that they count towards a quorum."""
 
     servers: list[str]
 
@@ -178,7 +185,10 @@ class SendBulletin:
 
 @dataclass(frozen=True, slots=True)
 class ProbeLink:
-    """Try a transfer over a link. At the same time, have the node of `neighbour`, if any, try one to a third node."""
+    """Run a test transfer over `link`.
+
+    If `neighbour` is given, its node runs a test transfer to a third node at the same time, for comparison.
+    """
 
     link: str
     neighbour: str | None
@@ -191,14 +201,14 @@ class ListLeaderships:
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Move the leadership of each partition to any one of its successors."""
+    """Move the leadership of each partition to one of the servers that `successors` lists for it."""
 
     successors: Mapping[str, list[str]]
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Wait before the check that has led to this action is due again."""
+    """Wait for `seconds` before repeating the link test or the handover that returned this action."""
 
     seconds: float
 

@@ -1,17 +1,17 @@
 """Decides what a node does about its own NATS server, so that the server does not hold up the others. Sans-I/O.
 
-`GuardPolicy.step` takes one observation and returns the actions to perform, in order. An action that finds something
-out leads to the next observation. There are three such chains, and each starts from a timer of its own, so that a slow
-answer in one does not delay the others:
+`GuardPolicy.step` takes one observation and returns the actions to perform, in order. The result of an action comes
+back as the next observation, so the steps form chains. There are three kinds of chain. Each starts from its own timer,
+so that a slow answer in one chain does not delay the others:
 
 - **A round** (`RoundEnded`) judges the measurements so far and starts the next ones. If the disk has stalled or the
-  link is congested, it finds out whether the other servers are a quorum, and suspends or resumes the server by the
-  rules of `stall_policy.py`. It ends with a bulletin to the other nodes. The longest round takes three steps:
-  `RoundEnded` leads to `AskSoundness`, its answer to `Suspend`, and the result of that to `SendBulletin`.
-- **A link test** (`LinkTestDue`) tries a transfer while a link is in doubt.
-- **A handover** (`HandOverDue`) moves the leaderships of a server that is slow by the rules of `slow_policy.py`.
+  link is congested, it finds out whether the other servers form a quorum. It then suspends or resumes the server by the
+  rules of `stall_policy.py`. It ends by sending a bulletin to the other nodes. The longest chain is `RoundEnded` ->
+  `AskSoundness` -> `Suspend` -> `SendBulletin`.
+- **A link test** (`LinkTestDue`) runs a test transfer while a link is suspected of being congested.
+- **A handover** (`HandOverDue`) moves the leaderships away from a server that `slow_policy.py` finds slow.
 
-A node decides only about its own server. It knows the others from their round trips and from their bulletins.
+A node decides only about its own server. It knows the other servers from their round-trip times and their bulletins.
 """
 
 import math
@@ -27,24 +27,30 @@ from exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dis
 from exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
 
 _BULLETIN_S = 10.0
-"""How long a bulletin counts."""
+"""How long a received bulletin stays valid."""
 _LAGGING_ROUNDS = 5
-"""The rounds in a row after which a follower counts as catching up. Under load, each is behind now and then."""
+"""The consecutive rounds for which a follower must lag before it is reported as lagging.
+
+Under load, every follower lags for a moment now and then.
+"""
 _HEARD_S = 4.0
-"""A server that no neighbour has heard for this long is cut off or stopped, and so disturbs no other."""
+"""How recently a neighbour must have heard from the server for its routes to count as jammed.
+
+A server that is silent for longer is cut off or stopped. It then disturbs no other server, and needs no suspension.
+"""
 _PAUSE_S = 5.0
-"""The pause before a lasting finding is acted on again."""
+"""The pause before a handover is repeated, or before a link that has passed its tests is tested again."""
 
 
 class _Peers:
-    """What a node knows of the servers other than its own, `server`."""
+    """What a node knows about the other nodes' servers. `server` is the name of its own."""
 
     def __init__(self, server: str, partitions: Iterable[str], links: Iterable[str]) -> None:
         self.groups: dict[str, set[str]] = {partition: set() for partition in partitions}
-        """The servers of each log, as last reported. A stalled leader does not report them."""
+        """The servers that store each partition's log. They are cached, because a stalled leader stops answering."""
         self._server = server
         self._answering: dict[str, list[str]] = {link: [] for link in links}
-        """By link: the servers that have answered in time in the latest measurement, the nearest first."""
+        """For each link, the servers that answered in time in the latest measurement, fastest first."""
         self._bulletins: dict[str, tuple[MonotonicSeconds, Bulletin]] = {}
 
     def observe_round_trips(self, link: str, others_s: Mapping[str, float]) -> None:
@@ -66,13 +72,14 @@ class _Peers:
         return next(iter(self._answering[link]), None)
 
     def list_answering(self) -> set[str]:
-        """Return the servers that a neighbour reaches in time, choosing the neighbour that reaches more."""
+        """Return the servers that answered in time, as seen from whichever neighbour reaches more of them."""
         return max((set(servers) for servers in self._answering.values()), key=len, default=set())
 
     def list_fit(self, now: MonotonicSeconds) -> set[str]:
-        """Return the servers that could take over, without asking a question that a slow link would delay.
+        """Return the servers that could take over from the node's own server.
 
-        A server that lags only behind the node's own is fit, because the fault is not its own.
+        This uses only data that has already arrived, because a slow link would delay a request. A server that lags only
+        behind the node's own server still counts as fit, because the node's own server is the likely cause.
         """
         unfit = {it.server for it in self.list_bulletins(now) if it.is_stalled or it.lags_behind - {self._server}}
         return self.list_answering() - unfit
@@ -83,11 +90,11 @@ class _Peers:
 
 
 class GuardPolicy:
-    """The decisions about `server`, whose store is `directory`, and whose node has `links` to its neighbours."""
+    """Decides about the node's own `server`, whose store is `directory`. `links` are the URLs of its neighbours."""
 
     def __init__(self, server: str, directory: str, partitions: Iterable[str], links: Collection[str]) -> None:
         self.stall: DiskStall | None = None
-        """None unless the disk is stalled, or the server is still suspended for that."""
+        """The current disk stall, or None. A stall lasts for as long as the server is suspended because of it."""
         self.slowness: SlowServer | None = None
         self._server = server
         self._directory = directory
@@ -96,7 +103,7 @@ class GuardPolicy:
         self._response: StallResponse | None = None
         """How a fault is being handled, or None if there is none."""
         self._owes_resume = False
-        """True from a suspension until the server's process has been found and resumed. A search can fail."""
+        """Whether the server has been suspended and not yet resumed. A resume is retried if it finds no process."""
         self._syncs = Comparison()
         self._sync_s = 0.0
         self._links = {link: LinkPolicy() for link in links}
@@ -105,11 +112,11 @@ class GuardPolicy:
         self._lagging: set[str] = set()
         """The servers that lag in any log in this round."""
         self._lagging_rounds: dict[str, int] = {}
-        """By leader: the rounds in a row in which this server has lagged behind it."""
+        """For each leader, the consecutive rounds in which this server has lagged behind it."""
 
     @property
     def is_sound(self) -> bool:
-        """Whether other nodes may count on this node's disk and server."""
+        """Whether this node's disk and server are healthy, so that other nodes may count it towards a quorum."""
         return self._suspension.is_sound
 
     def list_unknown_groups(self) -> list[str]:
@@ -198,7 +205,7 @@ class GuardPolicy:
     def _observe_logs(self, logs: Mapping[str, LogInfo]) -> None:
         for partition, info in logs.items():
             self._peers.groups[partition] = info.list_servers()
-        working = [info for info in logs.values() if info.shows_quorum]  # the others have no quorum left to lose
+        working = [info for info in logs.values() if info.shows_quorum]  # ignore logs that already have no quorum
         self._lagging = {server for info in working for server in info.list_lagging()}
         leaders = {str(info.leader) for info in working if self._server in info.list_lagging()}
         self._lagging_rounds = {leader: self._lagging_rounds.get(leader, 0) + 1 for leader in leaders}
@@ -212,7 +219,7 @@ class GuardPolicy:
                 return self._decide(self._peers.are_quorum(self._peers.list_fit(now)), now)
             if not ended.reaches_only_further_servers:
                 return self._decide(None, now)
-        # Disks can stall together, so each other node must vouch for its own.
+        # Several disks can stall at once, so ask each other node whether its own disk is healthy.
         return [events.AskSoundness(self._peers.list_servers())]
 
     def _decide(self, has_quorum_without: bool | None, now: MonotonicSeconds) -> list[Action]:
@@ -253,7 +260,8 @@ class GuardPolicy:
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
         for link in self._links.values():
-            if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):  # other checks report silence
+            # a server that does not answer at all is reported elsewhere
+            if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):
                 return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
         return None
 
@@ -265,7 +273,7 @@ class GuardPolicy:
     def _plan_link_test(self, link: str) -> list[Action]:
         if not self._network.needs_transfers:
             return []
-        if self._suspension.suspends:  # only this node's own transfers can end a congestion
+        if self._suspension.suspends:  # only this node's own transfer can show that the congestion is over
             return [events.ProbeLink(link, neighbour=None)]
         return [events.ProbeLink(link, self._peers.name_neighbour(link))]
 
@@ -281,7 +289,7 @@ class GuardPolicy:
         return self._network.should_hand_over or self._syncs.is_slow
 
     def _choose_successors(self, partitions: Collection[str], now: MonotonicSeconds) -> dict[str, list[str]]:
-        if not self._should_hand_over:  # the server may have taken long to list its leaderships
+        if not self._should_hand_over:  # check again, because listing the leaderships can take a long time
             return {}
         peers = self._peers
         fast = peers.list_fit(now) - {bulletin.server for bulletin in peers.list_bulletins(now) if bulletin.hands_over}

@@ -1,6 +1,7 @@
-"""The JetStream engine's `History`: folds ranges of the logs, each from the nearest index entry.
+"""The JetStream engine's `History`. It reads a range of records by folding the log from the nearest index entry.
 
-Its callers block, so the logs are read on a thread with its own event loop and NATS connection.
+The `History` interface is synchronous, so the logs are read on a thread with its own event loop and NATS connection. A
+history sees the logs as they were at the last `refresh`. This is its *view*.
 """
 
 import asyncio
@@ -29,9 +30,15 @@ from exchange.streams.jetstream.messages import NatsLogEntry
 from exchange.streams.jetstream.stream_reader import StreamReader
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
-"""The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""
+"""How many folds from the ends of recent reads are cached per partition, and how near one must be to be reused.
+
+A read continues from a cached fold if it starts at most _NEAR_RECORDS after that fold's end.
+"""
 _CACHED_BATCHES = 4
-"""The first batches of recent reads that are kept, because the last ten steps of a binary search need the same one."""
+"""The number of recent reads whose first batch is cached.
+
+The last ten steps of a binary search over the records all need the same batch.
+"""
 _UNAVAILABLE_S = 15.0
 """How long a read is retried. It outlasts a leader election."""
 _RETRY_S, _CONNECTING_S = 0.1, 0.002
@@ -39,7 +46,7 @@ _Result = TypeVar("_Result")
 
 
 class FoldedHistory(ABC):
-    """Derives the records of `partitions` from their logs, which a subclass reads from the servers or from a backup."""
+    """Derives the records of `partitions` from their logs. A subclass reads the logs from the servers or a backup."""
 
     def __init__(self, partitions: Iterable[str]) -> None:
         self._cursors = {name: deque[PartitionFold](maxlen=_CURSORS) for name in partitions}
@@ -85,7 +92,7 @@ class FoldedHistory(ABC):
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
             index = next(index for index, cursor in enumerate(cursors) if cursor is fold)
-            del cursors[index]  # `remove` might take an equal one
+            del cursors[index]  # by identity, because `remove` might delete another fold that is equal
         for entries in self._read_batches(partition, fold.sequence):
             for entry in entries:
                 for run in fold.apply(entry):
@@ -97,7 +104,7 @@ class FoldedHistory(ABC):
                     return
 
     def _read_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
-        """Yield a stream's runs. After a batch without any, skip to the last index entry before the next one."""
+        """Yield a stream's runs. Whenever a batch has none, use the index to skip ahead to the stream's next record."""
         fold = PartitionFold(partition)
         while True:
             found = self._find_fold(partition, partial(_is_before, stream, max(first, fold.end_of(stream))))
@@ -128,7 +135,10 @@ class FoldedHistory(ABC):
 
 
 class JetStreamHistory(FoldedHistory):
-    """Reads those of `partitions` that have a log, as the NATS user `process`. Use it from one thread at a time."""
+    """Reads the logs of `partitions` as the NATS user `process`, and omits partitions that have no log.
+
+    Use it from one thread at a time.
+    """
 
     def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
         super().__init__(partitions)
@@ -138,7 +148,7 @@ class JetStreamHistory(FoldedHistory):
         try:
             self.refresh()
         except BaseException:
-            self._thread.stop()  # the traceback keeps this object alive
+            self._thread.stop()  # the finalizer would not run, because the traceback keeps this object alive
             raise
 
     def refresh(self) -> None:
@@ -195,7 +205,7 @@ class JetStreamHistory(FoldedHistory):
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
 
     def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
-        """Fetch one batch ahead, unless the caller needs only the first."""
+        """Yield the batches after `sequence`. Prefetch the next batch, but only once the caller wants a second one."""
         last = self._folds[partition].sequence
         assert sequence < last, "callers read only records that are in the view"
 
@@ -300,7 +310,7 @@ class _Worker:
             try:
                 return await read(self._logs[partition])
             except ConnectionError as error:
-                # A cluster in which no server accepts the first connection is stopped, so waiting would not help.
+                # Give up at once if no server has ever accepted a connection, because the cluster is then stopped.
                 if (connection.is_cluster_unreachable and not connection.generation) or self.loop.time() > deadline:
                     reason = connection.reason or f"{reason_of(error)}; check that a quorum of NATS servers is running"
                     raise LogError(reason, retryable=True) from None
@@ -325,7 +335,7 @@ class PendingRead(Generic[_Result]):
 
 
 class ReaderThread:
-    """Starts its thread on demand, and stops it when this object is freed."""
+    """Runs reads on a background thread. The thread starts on demand, and stops when this object is freed."""
 
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self._address = address

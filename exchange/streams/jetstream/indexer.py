@@ -51,17 +51,30 @@ from exchange.telemetry.status import (
 )
 
 _POLL_S = 0.1
-"""Shorter than the connection's beat, so that all logs are polled together at each one."""
+"""The silence after which a log is polled.
+
+It is shorter than the interval of the connection's periodic checks, so each of those checks polls all logs.
+"""
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
-"""The interval between checks of the logs, and how long a suspected failure must persist."""
+"""The interval between checks of the logs, and how long a SuspectedLogError must persist before it is raised."""
 _SHORTENED_S = 30.0
-"""How long a truncated end must persist to be an error. A deposed leader reports an old end until it steps down."""
+"""How long the leader must report a shorter log than this indexer has read before that is an error.
+
+A deposed leader also reports an old end, but only until it steps down.
+"""
 _IDLE_S = 3600.0
-"""An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
+"""The interval at which an idle log gets an index entry.
+
+Without any message for a long time, the fold would mistake the next timestamp for a jump of the leader's clock.
+"""
 _EXCERPT_RETRY_S = 30.0
 """The interval between attempts to store excerpts. Each attempt also appends an index entry."""
 _SUMMARIES = "summaries"
-"""Takes the place of a connection's instance in the subject of a probe, on which every NATS user may already send."""
+"""The last token of the subject on which an indexer receives summaries.
+
+The subject has the form of `Subjects.owner`, with this token as the instance, because every NATS user already has
+permission to publish there.
+"""
 _Result = TypeVar("_Result")
 log = logger()
 
@@ -75,14 +88,14 @@ class _IndexedPartition:
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
         self.merger: SummaryMerger | None = None
-        """None if the partition is assigned to this indexer."""
+        """Merges the summaries from other indexers. It is None if the partition is assigned to this indexer."""
         self._series = secrets.token_hex(8)
         self.entry_failures, self.excerpt_failures = FailureStreak(), FailureStreak()
         self._retry_excerpts_at: MonotonicSeconds = 0.0
         self._connection = connection
         self._shortened_at: MonotonicSeconds | None = None
         self._messages = self._bytes = self._index_bytes = 0
-        """The amount of log since the last index entry, and that entry's size."""
+        """The messages and bytes that the log has gained since the last index entry, and that entry's size."""
         self._active_at = time.monotonic()
         self._clock_agreed = True
         self._is_entry_due = asyncio.Event()
@@ -108,14 +121,14 @@ class _IndexedPartition:
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
         is_due = is_index_entry_due(self._messages, self._bytes, self._index_bytes)
-        # The rest of a backlog may contain another indexer's entry.
+        # Wait until the fold has caught up, because another indexer may already have written the entry.
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._is_entry_due.set()
 
     def check_clock(self, now: MonotonicSeconds, accepts_clock: bool) -> None:
-        """Log a change in the clock's state, and have the leader stamp an idle log."""
+        """Log when venue time starts or stops agreeing with the leader's clock, and give an idle log an index entry."""
         clock = self.tailer.fold.clock
-        # Only a new timestamp can show that a wrong clock has been corrected.
+        # While the clock looks wrong, write entries often. Only a new message's timestamp can show a correction.
         is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
         if now - self._active_at > (_IDLE_S if is_plausible else _CHECK_S / 2) and self._connection.connected:
             self._is_entry_due.set()
@@ -129,7 +142,7 @@ class _IndexedPartition:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
     def check_excerpts(self, now: MonotonicSeconds) -> None:
-        """Have the excerpts written again after a failure, or if retention is about to remove them."""
+        """Schedule a rewrite of the excerpts if the last attempt failed, or if retention is about to remove them."""
         is_retry_due = self.excerpt_failures.reason and now >= self._retry_excerpts_at
         if is_retry_due or has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
             self._is_entry_due.set()
@@ -156,7 +169,7 @@ class _IndexedPartition:
                 self._is_entry_due.clear()
 
     async def _update_excerpts(self) -> None:
-        """Try once to store the excerpts. They are only a cache, so an unreadable message must not stop the index."""
+        """Try once to store the excerpts. They are only a cache, so a failure must not prevent the index entry."""
         fold = self.tailer.fold
         try:
             await update_excerpts(self._connection, self.tailer.log, fold)
@@ -188,7 +201,7 @@ class _IndexedPartition:
             raise self.tailer.log.missing_error(info.state.last_seq + 1, sequence + 1)
 
     async def stand_by_forever(self) -> None:
-        """Read the partition only while no other indexer is known to. The tailer must be open."""
+        """Read the partition only while no other indexer sends recent summaries of it. The tailer must be open."""
         tailer = self.tailer
         merger = self.merger = SummaryMerger(self.summarize_own())
         while True:
@@ -213,11 +226,11 @@ class _IndexedPartition:
             log.info("indexing taken over", partition=self.tailer.log.partition)
 
     def summarize(self) -> Summary:
-        """Return what this indexer has read, or has received from others."""
+        """Return the partition's summary, merged from this indexer's own reading and the other indexers' summaries."""
         return self.summarize_own() if self.merger is None else self.merger.summarize()
 
     def summarize_own(self) -> Summary:
-        """Return what this indexer has read."""
+        """Return a summary of what this indexer has read itself."""
         return Summary(
             indexer=self._connection.process,
             series=self._series,
@@ -258,7 +271,7 @@ class Indexer:
         may_be_new: bool = True,
         on_logs_ready: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`on_logs_ready` gets the result of `check_venue_id`, before any other process may use the logs."""
+        """`on_logs_ready` is called with the result of `check_venue_id`, before any other process may use the logs."""
         self._may_be_new = may_be_new
         self._on_logs_ready = on_logs_ready
         self.is_ready = False
@@ -314,7 +327,11 @@ class Indexer:
                     partition.check_excerpts(time.monotonic())
 
     def _share_reading(self, indexers: set[str]) -> None:
-        """Send summaries of the assigned partitions to the indexers that lack them, and stand by for the others."""
+        """Divide the reading of the partitions among the indexers.
+
+        If a partition is assigned to this indexer, send its summaries to the indexers to which it is not assigned.
+        Otherwise stand by, in case the partition's summaries stop arriving.
+        """
         connection, wanted = self._connection, dict[str, list[_IndexedPartition]]()
         for name, assigned in assign_indexers(self._partitions, indexers).items():
             if connection.process in assigned:
@@ -333,7 +350,7 @@ class Indexer:
     async def _on_summaries(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             for summary in msgspec.msgpack.decode(message.data, type=list[Summary]):
-                # The sender's assignment differs while the nodes get a new config in turn.
+                # Ignore an unexpected summary. Assignments can differ while a new config is being rolled out.
                 partition = self._partitions.get(summary.partition.name)
                 if partition is not None and partition.merger is not None:
                     partition.merger.add(summary)
@@ -341,9 +358,9 @@ class Indexer:
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
         check_id = partial(check_venue_id, self._connection)
-        await self._retry(check_id)  # before a partition of another venue's config is created
+        await self._retry(check_id)  # check first, so that a config of another venue creates no logs
         await self._retry(partial(prepare_logs, self._connection, partitions, self._may_be_new))
-        self._on_logs_ready(await self._retry(check_id))  # the logs may have appeared only now
+        self._on_logs_ready(await self._retry(check_id))  # check again, in case the logs did not exist before
         for name in partitions:
             self._partitions[name] = _IndexedPartition(self._connection, name)
             self._tailers[name] = self._partitions[name].tailer
@@ -352,7 +369,7 @@ class Indexer:
                 await self._tailers[name].known.wait_for_change()
 
     async def _retry(self, check: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Check the server and then the logs, until the cluster gives a definite answer. Raises LogError."""
+        """Check the server, run `check` and return its result. Retry after transient errors. Raises LogError."""
         loop, suspected_at = asyncio.get_running_loop(), None
         while True:
             try:

@@ -1,11 +1,12 @@
-"""What a process knows of one partition, and how the rest of the process learns of a change to it.
+"""What a process knows of one partition, and how the rest of the process learns of changes.
 
-That knowledge is the partition's fold, and any streams that a filtered tailer has applied ahead of the fold. A message
-can thus be applied twice: first to its stream alone, and later by the fold. The listener gets it only the first time.
+A process knows the partition's fold. With a filtered tailer, it may also know some streams further than the fold does
+(`streams_ahead.py`). A message can thus be applied twice: first to its stream alone, and later by the fold. The
+listener gets the message only the first time.
 
 Messages tend to arrive together, and a listener has work that it should do only once for all of them. So the messages
-that are applied in one turn of the event loop form a batch. The listener is told when a batch ends, and then the tasks
-that wait for a change are woken.
+that are applied in one iteration of the event loop form a batch. When a batch ends, the listener is told first, and
+then the tasks that wait for a change are woken.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from exchange.streams.jetstream.streams_ahead import StreamsAhead
 
 
 class FoldListener(Protocol):
-    """Receives what a tailer applies. An exception fails the connection."""
+    """Receives the entries that a tailer applies. An exception in either method fails the connection."""
 
     def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
         """Handle an entry that has just been applied, and the records that it appended."""
@@ -30,7 +31,7 @@ class FoldListener(Protocol):
 
 
 class KnownPartition:
-    """A partition's fold and the streams that are ahead of it. A skip replaces `fold` with another object."""
+    """A partition's fold, and the streams that are ahead of it. Do not cache `fold`, because `skip_to` replaces it."""
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener) -> None:
         self.fold = PartitionFold(partition)
@@ -52,7 +53,7 @@ class KnownPartition:
         return self.ahead.cursor_of(self.fold, stream).state
 
     def sequence_of(self, stream: str) -> int:
-        """Return the sequence number up to which a stream is known."""
+        """Return the sequence number up to which all of a stream's messages have been applied."""
         return self.ahead.cursor_of(self.fold, stream).sequence
 
     # --- changing it

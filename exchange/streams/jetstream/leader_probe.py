@@ -1,11 +1,11 @@
 """Asks a log's leader for its state whenever a tailer cannot rely on live messages.
 
-A gap in the live messages shows only when a later message arrives. If nothing arrives, the log may be idle, but its
-last message may also have been lost, or the log may have no leader. A probe tells these cases apart, because only a
-leader answers it, and the answer has the log's end (decision 70).
+A tailer notices a lost live message only when a later message arrives. Silence can therefore mean three things: the log
+is idle, its last message was lost, or it has no leader. A probe tells these cases apart, because only a leader answers
+it, and the answer gives the log's last sequence number (decision 70).
 
-The leader is probed after a silence, after a reconnect, and while the log needs verifying. A probe that fails is
-repeated until one is answered.
+The leader is probed after a silence, after a reconnect, and while the log needs verifying. A failed probe is retried
+until the leader answers.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ log = logger()
 
 
 class LeaderProbe:
-    """Probes one log's leader, and starts a catch-up if the answer calls for one. Its owner must run `run_forever`."""
+    """Probes one log's leader, and starts a catch-up if the fold is behind. Its owner must run `run_forever`."""
 
     def __init__(
         self, connection: Connection, reader: NatsLogReader, known: KnownPartition, catch_up: CatchUp, silence_s: float
@@ -40,7 +40,7 @@ class LeaderProbe:
         self._loop = asyncio.get_running_loop()
         self._heard_at: MonotonicSeconds = float("-inf")
         self._probed_on = 0
-        """The generation of the connection on which the last probe was answered, or 0 if it was not."""
+        """The `Connection.generation` in which the last probe was answered, or 0 if that probe failed."""
         self._is_due = asyncio.Event()
         connection.on_beat.append(self._on_beat)
 
@@ -54,7 +54,7 @@ class LeaderProbe:
             self.start()
 
     def start(self) -> None:
-        """Start a probe in the background, unless one is running there."""
+        """Start a probe in the background, unless a background probe is already running."""
         self._is_due.set()
 
     async def run_forever(self) -> None:
@@ -70,12 +70,13 @@ class LeaderProbe:
                 await self._is_due.wait()
 
     async def ask_leader(self) -> LogInfo:
-        """Return the leader's state, and start to catch up with it if that is due. Raises like `fetch_info`."""
+        """Fetch the log's state from the leader, and start a catch-up if needed. Raises like `fetch_info`."""
         applied, generation = self._known.latest_sequence, self._connection.generation
         self.info = info = await self._reader.fetch_info()
         if info.state.last_seq < applied:  # a deposed leader has answered, or the log has been replaced
             self._catch_up.doubt_log()
-        # The log's end tells a filtered tailer nothing about its streams. But an outage is when messages get lost.
+        # A filtered tailer normally ignores the log's end, because the new messages may all be for other streams. After
+        # an outage it catches up anyway, because it has probably missed messages.
         needs_end = self._catch_up.policy.needs_every_message or self._has_had_outage
         self._catch_up.start_if_behind(info.state.last_seq if needs_end else 0)
         self._probed_on = generation

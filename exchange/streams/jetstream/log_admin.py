@@ -1,7 +1,8 @@
-"""Creates a venue's logs, and checks that they and the servers are fit for use. Indexers do so concurrently.
+"""Creates a venue's logs, and checks that they and the servers are fit for use. Several indexers may do so at once.
 
-An empty log in place of a deleted one would restart positions at 0. The command partition's log is therefore created
-first, and lists the others in its metadata once they exist. A listed log that is missing is an error.
+A deleted log must not be created again, because its positions would restart at 0. To tell a deleted log from that of a
+new partition, the command partition's log is created first. Its metadata lists each other log once that log exists. If
+a listed log is missing, it has been deleted, which is an error.
 """
 
 import asyncio
@@ -102,7 +103,7 @@ def deleted_log_error(venue: str, partition: str) -> LogError:
 
 
 class SuspectedLogError(LogError):
-    """A failure that a starting cluster can also show for a moment. It is real if it persists."""
+    """An error that can also occur briefly while a cluster starts. It counts as real only if it persists."""
 
 
 class JetStreamDisabledError(SuspectedLogError):
@@ -131,7 +132,11 @@ async def store_in_index(connection: Connection, partition: str, data: bytes) ->
 
 
 async def fit_in_message(connection: Connection, partition: str, content: bytes, *, is_split: bool = False) -> bytes:
-    """Return `content` if it fits in a message, unless `is_split`. Otherwise store its parts, and return their head."""
+    """Return a single message that stands for `content`.
+
+    This is `content` itself if it fits. If it is too large, or if `is_split` is set, store it in parts and return the
+    head that lists them.
+    """
     parts = split_into_parts(content, connection.max_payload, is_forced=is_split)
     sequences = [await store_in_index(connection, partition, part) for part in parts]
     return encode_head(Head(sequences, len(content))) if parts else content
@@ -159,9 +164,10 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
 
 
 async def check_venue_id(connection: Connection) -> str:
-    """Check that existing logs are this venue's, and give them its ID if they lack it.
+    """Check that the existing logs belong to this venue, and store the configured venue ID if they have none.
 
-    Return the only ID that they would accept, if they have none. Raises ConnectionError, to be retried, or LogError.
+    Return the ID derived from the command log's creation time, or "" if there are no logs. Logs that have no ID accept
+    only this derived ID. Raises ConnectionError, to be retried, or LogError.
     """
     log, configured = NatsLogReader(connection, COMMAND), connection.address.venue_id
     command = await _find_log(log)
@@ -176,10 +182,9 @@ async def check_venue_id(connection: Connection) -> str:
 
 
 async def prepare_logs(connection: Connection, partitions: Collection[str], may_be_new: bool = True) -> None:
-    """Create the logs that have never existed, and check all. Raises ConnectionError, to be retried, or LogError.
+    """Create the logs that have never existed, and check all logs. Raises ConnectionError, to be retried, or LogError.
 
-    The command partition's log is created first, and lists the others once they exist. This tells a deleted log from
-    that of a new partition. Without `may_be_new`, a cluster that has no log at all stays so.
+    If the cluster has no logs at all, they are created only if `may_be_new` is set.
     """
     venue, logs = connection.address.venue, {name: NatsLogReader(connection, name) for name in partitions}
     command = await _find_log(logs[COMMAND])

@@ -1,6 +1,7 @@
-"""Builds the messages from which the fold derives given records, with their positions and times. Sans-I/O.
+"""Builds a log from records, so that folding it yields the same records, positions and times. Sans-I/O.
 
-A move uses it to fill a cluster's logs. Each message has its records' sequencing time as its original time.
+A move uses this to fill a cluster's logs. Each message carries its records' sequencing time in the ORIGINAL_TIME
+header.
 """
 
 from collections.abc import Mapping
@@ -21,7 +22,7 @@ from exchange.streams.moving import RemovedPart
 from exchange.streams.venue_time import VenueClock
 
 _MAX_PAYLOAD = MESSAGE_BYTES + ENVELOPE_BYTES
-"""The least that the venue requires of a server."""
+"""The size limit of a built message. It is the smallest `max_payload` that a venue accepts from a server."""
 
 
 class LogBuilder:
@@ -38,7 +39,7 @@ class LogBuilder:
         return messages
 
     def add_removed(self, part: RemovedPart) -> None:
-        """Begin an empty log as retention would have left it: with the spared messages, and then a floor."""
+        """Begin a log as retention would have left it: with the messages kept below the floor, and then the floor."""
         fold, floor, tails = self._fold, part.floor, dict[str, StreamCursor]()
         for run in part.spared:
             if run.position == UNPLACED:
@@ -46,7 +47,7 @@ class LogBuilder:
             else:
                 placement = Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
                 fold.placements.append(placement)
-            fold.sequence += 1  # no reader folds the messages below a floor
+            fold.sequence += 1  # not applied to the fold, because no reader folds the messages below a floor
             data = encode_attempt(self._build_append(run))
             self._messages.append(SavedMessage(fold.sequence, run.sequencing_time, MessageKind.ATTEMPT, data))
         fold.end, fold.sequencing_time, fold.lost_ranges = floor.end, floor.last_time, list(floor.lost_ranges)
@@ -57,7 +58,7 @@ class LogBuilder:
         self._add(floor.last_time, MessageKind.FLOOR, self._split(content, len(content) > INLINE_FLOOR_BYTES))
 
     def add_run(self, run: ReadRun) -> None:
-        """Append a run. If it begins beyond the partition's end, it leaves a lost range."""
+        """Append a run. If the run begins beyond the partition's end, first add a `Skip` over the lost range."""
         self._pass_time(run.sequencing_time)
         if run.position > self._fold.end:
             self._add_attempt(run.sequencing_time, Skip(self._fold.partition, epochs.LOSS_STREAM, run.position))
@@ -66,7 +67,11 @@ class LogBuilder:
             self._add_index_entry()
 
     def complete(self, fencing_tokens: Mapping[str, int], last_time: LogTimeNs) -> None:
-        """Give streams these tokens, without an owner, and bring an idle log to the time of the venue's last record."""
+        """Finish the log, and end it with an index entry.
+
+        The log's clock advances to `last_time`, the time of the venue's last record. Each stream in `fencing_tokens` is
+        claimed with its token and then released, so that it keeps the token but has no owner.
+        """
         self._pass_time(last_time)
         self._add(last_time, MessageKind.INDEX, PART)
         for stream, token in fencing_tokens.items():
@@ -79,7 +84,7 @@ class LogBuilder:
         return Append(self._fold.partition, run.stream, run.first, token, None, [(run.event_time, run.payloads)])
 
     def _pass_time(self, until: LogTimeNs) -> None:
-        """Fill a long idle time with empty messages, or the fold would take it for a step of the clock."""
+        """Add empty messages across a long idle period. Otherwise the fold would mistake the gap for a clock step."""
         if self._fold.clock.time:
             for time in range(self._fold.clock.time + MAX_CLOCK_STEP_NS, until, MAX_CLOCK_STEP_NS):
                 self._add(LogTimeNs(time), MessageKind.INDEX, PART)

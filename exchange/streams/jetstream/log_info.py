@@ -8,7 +8,10 @@ from exchange.runtime.times import SECOND_NS
 
 INFO_API = "$JS.API.STREAM.INFO"
 LEASE_S = 3.0
-"""How long a leader may hear from no quorum and still be the only one. Followers call an election after 4 s or more."""
+"""How long a leader can be out of touch with its quorum and still be certain that no other leader has been elected.
+
+Followers call an election only after 4 s or more.
+"""
 _STREAM_NOT_FOUND = 10059
 
 
@@ -75,7 +78,10 @@ class LogInfo(msgspec.Struct):
 
     @property
     def is_from_leader(self) -> bool:
-        """Whether the leader answered. A follower does if it knows of no leader, or has only just learned of one."""
+        """Whether the answer came from the leader.
+
+        A follower answers instead if it knows of no leader, or has only just learned of one.
+        """
         return self.error is None and (self.cluster is None or self.cluster.is_from_leader)
 
     @property

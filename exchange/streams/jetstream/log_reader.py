@@ -1,10 +1,13 @@
-"""Reads a partition's log with direct gets, which any server that stores it can answer (decision 70).
+"""Reads a partition's log with direct gets, which any server that stores the log can answer (decision 70).
 
-A log's floor is the record of what retention removes, published before it removes anything.
+Before retention removes any messages, it publishes a floor that says which ones. A reader that finds a message missing
+checks the floor, to tell a removed message from a lost one.
 
-A server knows only the first and the last of its files that have a subject. For the next message on a subject, it reads
-every file up to that message. For a batch on a subject, it also counts the later matches, which reads up to half of the
-log. It stores nothing meanwhile. So a request names a subject only if its answer, or the log's end, is within `reach`.
+A request that filters by subject can be expensive. A server keeps a log in many files, and for each subject it knows
+only the first and the last file that contain it. To find the next message on a subject, the server reads every file up
+to that message. For a batch on a subject, it also counts all later matches, which can mean reading half of the log. The
+server stores no new message meanwhile. So a request filters by subject only if the answer, or the end of the log, is at
+most `NatsLogReader.reach` messages away.
 """
 
 import asyncio
@@ -40,30 +43,40 @@ from exchange.streams.venue_id import explain_other_venue
 from exchange.telemetry.log import logger
 
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
-"""A batch ends with the message that reaches either limit."""
+"""The size limits of a batch. The message that reaches either limit is the batch's last."""
 MESSAGES_PER_REQUEST = 4
-"""A request for one message costs a process about as much as this many messages of a batch."""
+"""The CPU cost of a request for a single message, expressed as the number of messages in a batch that cost the same."""
 _REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
 """How much of a log one request may make a server search."""
 _STEP_FACTOR = 8
-"""A search of the index goes back from the end in steps that grow by this factor, and then bisects."""
+"""The growth factor of the steps in which an index search goes back from the log's end, before it bisects."""
 _ANY_SUBJECT = ">"
-"""The one filter for which a server counts the matches without reading them."""
+"""The subject filter that matches every message. Only for this filter can a server count matches without reading them.
+"""
 STORED_OVERHEAD_BYTES = 80
-"""The server stores each message with its subject and a header."""
+"""The bytes that a NATS server stores with each message, for its subject and header."""
 _SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
-"""A direct get cannot be addressed to one server, so it is repeated until each has answered."""
+"""The timeout of one direct get, the gets per round, and the most rounds, when a reader needs every server's answer.
+
+A direct get cannot be addressed to a particular server, so it is repeated until each server has answered.
+"""
 _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
 _READ_SENDS = 12
-"""A direct get goes to a random server, which may be on a host whose failure the others have not noticed yet."""
+"""How many times a direct get is sent before it fails.
+
+Each send goes to a random server. That server may be on a failed host that the cluster has not noticed yet.
+"""
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
-"""A follower applies a message shortly after the leader has announced it."""
+"""The pause between retries, and their number, when a server lacks a message that is known to exist.
+
+A follower stores a message only shortly after the leader has announced it.
+"""
 _FLOOR_RETRIES = 20
 _CACHED_SUBJECTS = 4096
 RESTORING = "ordinal.restoring"
 """The key in a log's metadata that identifies the backup or the move, for as long as the log is being filled."""
 MOVING, MOVED = "ordinal.moving", "ordinal.moved"
-"""The keys of a MoveNote in the metadata of a log that a move is filling, and of one that it has retired."""
+"""The metadata keys for a MoveNote. A move sets MOVING on the log that it is filling, and MOVED on the retired log."""
 FORMAT_KEY = "ordinal.format"
 log = logger()
 
@@ -77,7 +90,7 @@ class NothingFoundError(ConnectionError):
 
 
 VENUE_ID = "ordinal.venue_id"
-"""The key of the venue's ID in a log's metadata. An older log gets it only if it is that of the command partition."""
+"""The metadata key of the venue's ID. If an existing venue is given an ID, only its command partition gets this key."""
 
 
 def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
@@ -94,9 +107,10 @@ class StreamCursor(NamedTuple):
 
 
 class Floor(msgspec.Struct, array_like=True, frozen=True):
-    """The log is complete from message `fold.sequence` on. The streams in `tails` are complete after their cursors.
+    """Says what retention keeps of a log: every message from the sequence number `fold.sequence` on.
 
-    `fold` has all placements, because the index entries below it are removed.
+    `tails` lists the session journals of which older messages are kept too. Each is complete after its cursor. `fold`
+    has all placements since the start of the log, because the index entries that held them are removed.
     """
 
     fold: PartitionFold
@@ -114,7 +128,7 @@ class Floor(msgspec.Struct, array_like=True, frozen=True):
 
 
 def cursor_in(fold: PartitionFold, stream: str) -> StreamCursor:
-    """Return a stream's part of a partition's state."""
+    """Return the cursor of one stream at the point in the log that `fold` has reached."""
     return StreamCursor(fold.sequence, fold.streams.get(stream, StreamFold()))
 
 
@@ -140,11 +154,11 @@ class NatsLogReader:
         self.subject_of = lru_cache(_CACHED_SUBJECTS)(partial(connection.subjects.stream, partition))
         """Returns the subject of a stream."""
         self.floor_sequence = 0
-        """The sequence number of the message that `fetch_floor` returned last, or 0."""
+        """The sequence number of the message that holds `floor`, or 0 if no floor has been fetched."""
         self.floor = Floor(PartitionFold(partition))
-        """What `fetch_floor` returned last."""
+        """The latest floor that `fetch_floor` has fetched."""
         self.reach = _REACH_MESSAGES
-        """The number of messages that a request may make a server search, given their mean size at the last info."""
+        """The most messages that one request may make a server search. `fetch_info` adapts it to their mean size."""
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
         self._floor_subject = connection.subjects.floor(partition)
@@ -185,14 +199,15 @@ class NatsLogReader:
         if MOVED in metadata:
             if not self._connection.address.is_moving:
                 raise LogError(f"JetStream stream {self.name} {explain_retired(decode_note(metadata[MOVED]))}")
-            del required[FORMAT_KEY]  # the move has changed it, so that earlier releases refuse the log too
+            del required[FORMAT_KEY]  # a move overwrites the format, so that earlier releases refuse the log too
         for key, expected in required.items():
             if (found := metadata.get(key)) != expected:
                 raise LogError(
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
-        # A process without an ID is let in, because the nodes get a new one in turn. `check_venue_id` is stricter.
+        # Accept a process whose config has no venue ID, because a new ID is rolled out one node at a time.
+        # `check_venue_id` is stricter.
         configured, stored = self._connection.address.venue_id, metadata.get(VENUE_ID, "")
         if configured and (problem := explain_other_venue(f"JetStream stream {self.name}", configured, stored)):
             raise LogError(problem)
@@ -209,7 +224,8 @@ class NatsLogReader:
         subject = headers.get("Nats-Subject")
         is_index = subject == self._index_subject
         attempt = None if is_index else decode_attempt(message.data)
-        # The server checks a writer's permission against the subject, so the content must agree with it.
+        # The server checks write permission only for the subject. An attempt that names another stream than its subject
+        # would bypass that check, so it counts as malformed.
         if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
             attempt = None
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
@@ -237,7 +253,7 @@ class NatsLogReader:
         return replies[:-1] if status else replies
 
     def _check_batch(self, replies: Sequence[Msg]) -> None:
-        """Raise ConnectionError if replies were dropped on the way. Each reply names its predecessor."""
+        """Raise ConnectionError if part of a batch was dropped in transit. Each reply names the reply before it."""
         sequences = ["0", *((reply.headers or {}).get("Nats-Sequence") for reply in replies[:-1])]
         if [(reply.headers or {}).get("Nats-Last-Sequence", "0") for reply in replies] != sequences:
             raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
@@ -245,9 +261,10 @@ class NatsLogReader:
     async def sample(
         self, first: int, subject: str | None, count: int, max_bytes: int = BATCH_BYTES
     ) -> tuple[str, list[NatsLogEntry]]:
-        """Ask a random server for a batch, as `fetch` does. Return its name and its entries, if it sent any.
+        """Ask a random server for a batch, as `fetch` does. Return the server's name and its entries, if any.
 
-        A server skips a damaged message, and does not reply at all if the file of the first one is unreadable.
+        A server silently skips a damaged message. It does not reply at all if it cannot read the file that holds the
+        batch's first message.
         """
         request = {"seq": first, "next_by_subj": subject or _ANY_SUBJECT, "batch": count, "max_bytes": max_bytes}
         payload = msgspec.json.encode(request)
@@ -259,10 +276,11 @@ class NatsLogReader:
         return server, [self.parse(message) for message in replies[:-1]]
 
     async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[NatsLogEntry]]:
-        """Return the batch of each running server that answers, by server name.
+        """Ask every running server for the same batch, and return the batches by server name.
 
-        A server's checksum does not cover where the subject ends, so damage there makes a message look malformed. Such
-        a message is left out unless another server agrees.
+        A server's checksum does not cover the length of a message's subject. Damage to that length therefore goes
+        unnoticed, and makes the message look malformed. So a malformed message is dropped as damaged, unless a second
+        server also returns it as malformed.
         """
         running = 1 + (await self.fetch_info()).count_active_followers(LEASE_S)
         batches: dict[str, list[NatsLogEntry]] = {}
@@ -284,7 +302,7 @@ class NatsLogReader:
         }
 
     async def fetch_copies(self, sequence: int) -> dict[str, NatsLogEntry | None]:
-        """Return one message as each server that answers has it, or None for a server that lacks it."""
+        """Return each answering server's copy of a message, by server name. A server that lacks it has None."""
         batches = await self._sample_all(sequence, None, 1)
         return {
             server: next((it for it in batch if it.sequence == sequence), None) for server, batch in batches.items()
@@ -306,7 +324,7 @@ class NatsLogReader:
         return [merged[sequence] for sequence in sorted(sequences)]
 
     def _report_lacking(self, server: str, sequence: int) -> None:
-        """Log that a server lacks a message that another has. A lost file has many, so only the first is logged."""
+        """Log that a server lacks a message. Log it only once per server, because one lost file loses many messages."""
         if server not in self._reported_servers:
             self._reported_servers.add(server)
             log.warning("server lacks a message", partition=self.partition, server=server, sequence=sequence)
@@ -325,9 +343,10 @@ class NatsLogReader:
         raise NothingFoundError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
 
     async def fetch_next(self, sequence: int, last: int) -> list[NatsLogEntry]:
-        """Return a batch of the consecutive entries that follow `sequence`, up to `last`, which must exist.
+        """Return a batch of consecutive entries after `sequence`, at most up to `last`. The message `last` must exist.
 
-        Raises HistoryRemovedError, or another LogError if no server has a message (architecture, rule 13).
+        Raises HistoryRemovedError if retention has removed the next message, or another LogError if no server has it
+        (architecture, rule 13).
         """
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
         for index, entry in enumerate(entries):
@@ -336,7 +355,7 @@ class NatsLogReader:
         return entries
 
     async def fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
-        """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
+        """Fetch the message `first` from any server that has it, after one server skipped from `first` to `end`."""
         copies = await self.fetch_copies(first)
         if intact := next((entry for entry in copies.values() if entry is not None), None):
             for server, entry in copies.items():
@@ -368,7 +387,10 @@ class NatsLogReader:
         return found[0].data if found else b""
 
     async def _join(self, message: Msg) -> bytes:
-        """Return the content of an index entry or a floor. It is malformed if no server has returned some part."""
+        """Return the content of an index entry or a floor, and fetch its parts if it is split.
+
+        If a part cannot be fetched, the result fails to decode.
+        """
         head = decode_head(message.data)
         return message.data if head is None else join_parts([await self._fetch_part(it) for it in head.sequences])
 
@@ -391,7 +413,7 @@ class NatsLogReader:
         return self.floor
 
     async def _fetch_floor_above(self, sequence: int) -> Floor:
-        """Return the floor. Ask again while it is not above `sequence`, because the server that answers may lag."""
+        """Fetch the floor, and retry briefly until it is above `sequence`, because a lagging server may answer."""
         for _ in range(_FLOOR_RETRIES):
             if (await self.fetch_floor()).fold.sequence > sequence:
                 break
@@ -399,16 +421,16 @@ class NatsLogReader:
         return self.floor
 
     def missing_error(self, first: int, end: int) -> LogError:
-        """Build the error for messages from `first` to `end` that retention has not removed."""
+        """Build the error for the messages from `first` to `end`, which are lost rather than removed by retention."""
         return LogError(
             f"JetStream stream {self.name} is truncated: messages {first} to {end - 1} are missing; "
             "restore it from a backup"
         )
 
     async def check_complete(self, info: LogInfo) -> None:
-        """Raise LogError if `info` shows that messages are missing which retention has not removed.
+        """Raise LogError if `info` shows that the log lacks messages that retention has not removed.
 
-        `info` describes only the leader's copy. The scrubber finds out whether the others have the same holes.
+        `info` describes only the leader's copy of the log. The scrubber checks the copies of the other servers.
         """
         state = info.state
         if state.messages == state.last_seq:
@@ -425,7 +447,7 @@ class NatsLogReader:
             )
 
     async def verify(self, sequence: int, time: LogTimeNs) -> None:
-        """Raise LogError unless the log still has the message at `sequence`, if any, with the same timestamp."""
+        """Raise LogError unless the log still has the message at `sequence`, with the timestamp `time`."""
         if not sequence:
             return
         (entry,) = await self.fetch_next(sequence - 1, sequence)
@@ -438,11 +460,14 @@ class NatsLogReader:
     async def find_fold(
         self, accepts: Callable[[PartitionFold], bool] = lambda _: True, after: int = 0, before: int | None = None
     ) -> PartitionFold:
-        """Return the state in the last index entry that `accepts`, or that of the floor if there is none.
+        """Return the fold of the last index entry for which `accepts` is true, or the floor's fold if there is none.
 
-        `accepts` must be true up to some point in the log and false after it. Raises HistoryRemovedError if that point
-        is below the floor. Only entries between the sequence numbers `after` and `before` count. The cost of the search
-        grows with the logarithm of the point's distance from the upper end.
+        `accepts` must be true up to some point in the log, and false after that point. For example, `lambda fold:
+        fold.end <= position` finds the fold from which to read `position`. Raises HistoryRemovedError if the point is
+        below the floor.
+
+        Only the entries between the sequence numbers `after` and `before` are searched. The search starts at the upper
+        end, and its cost is logarithmic in the distance that it has to go back.
         """
         floor = await self.fetch_floor()
         if floor.fold.sequence and not accepts(floor.fold):
@@ -453,10 +478,10 @@ class NatsLogReader:
     async def _search_index(
         self, accepts: Callable[[PartitionFold], bool], low: int, high: int | None
     ) -> PartitionFold | None:
-        """Return the latest accepted state in the entries from sequence number `low` to `high`, or to the log's end.
+        """Return the latest accepted fold in the index entries from `low` to `high`. A `high` of None is the log's end.
 
-        Each round examines the first entry from `probe` on. If that is accepted, the search continues above the entry,
-        and otherwise below `probe`.
+        Each iteration examines the first index entry at or after the sequence number `probe`. If that entry is
+        accepted, the search continues above the entry. Otherwise it continues below `probe`.
         """
         best: PartitionFold | None = None
         entry: Msg | None = None
@@ -471,7 +496,8 @@ class NatsLogReader:
                     best = fold
             else:
                 high = probe - 1
-            # If the upper half has no entry, the lower half has few, and one request may end the search.
+            # If the upper half of the range had no index entry, the lower half has only a few. Probing at `low` may
+            # then end the search with one request.
             is_close = entry is None and best is not None
             probe = low if is_close else max((low + high) // 2, high - step)
             step *= _STEP_FACTOR
@@ -479,7 +505,7 @@ class NatsLogReader:
         return best
 
     async def find_next_fold(self, sequence: int) -> PartitionFold | None:
-        """Return the state in the first index entry from a sequence number on, unless it is missing or malformed."""
+        """Return the fold of the first index entry at or after `sequence`, or None if it is missing or malformed."""
         entry = await self._get_entry(sequence)
         return None if entry is None else await self._decode_entry(entry)
 

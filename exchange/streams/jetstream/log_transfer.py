@@ -1,8 +1,8 @@
 """Copies a cluster's logs to the files of a backup, and from there into an empty cluster (decision 227).
 
-A restore marks each log in its metadata until all are complete, and no process reads a marked log. Every message names
-the sequence number that it must follow, so a restore that is repeated continues where the log ends. A move fills a
-cluster in the same way.
+A restore marks each log as incomplete in its metadata, until all logs are complete. No process reads a marked log. Each
+message is published with the sequence number that it must follow, so the server rejects a duplicate or a gap. An
+interrupted restore can thus be run again, and continues where each log ends. A move fills a cluster in the same way.
 """
 
 import asyncio
@@ -56,11 +56,14 @@ from exchange.streams.moving import MoveNote, encode_note
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024
-"""A restore waits for the acknowledgement of the message that reaches either amount."""
-_TURNS = 2
-"""The batches or windows in flight over all logs. With more, a slow link would delay pings until it seemed dead."""
+"""The size of a window: a restore publishes this many messages or bytes, and then waits for an acknowledgement."""
+_MAX_IN_FLIGHT = 2
+"""The most batches or windows in flight at once, over all logs.
+
+With more, the data would delay pings on a slow link for so long that the connection would seem dead.
+"""
 RECHECK_PARTS, RECHECK_BATCHES = 30, 256
-"""A backup compares one part in this many of a log's old messages with the cluster, but at most this many batches."""
+"""How much of a log's old messages each backup compares with the cluster: 1/RECHECK_PARTS, up to RECHECK_BATCHES."""
 _Result = TypeVar("_Result")
 
 
@@ -69,7 +72,7 @@ class LogsExistError(LogError):
 
 
 class Transfer:
-    """Repeats each request for up to `wait_s`, which must outlast a leader election."""
+    """A base class for work on all logs. It retries each request for `wait_s`, which must outlast a leader election."""
 
     def __init__(
         self, connection: Connection, partitions: Iterable[str], wait_s: float, progress: Progress = ignore_progress
@@ -78,11 +81,11 @@ class Transfer:
         self._connection = connection
         self._logs = {name: NatsLogReader(connection, name) for name in partitions}
         self._wait_s = wait_s
-        self._turns = asyncio.Semaphore(_TURNS)
+        self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
 
     async def _transfer(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Do what `_retry` does, for a request that moves many messages and so waits for its turn."""
-        async with self._turns:
+        """Like `_retry`, for a request that moves many messages. Only _MAX_IN_FLIGHT such requests run at the same time."""
+        async with self._in_flight:
             return await self._retry(request)
 
     async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
@@ -99,7 +102,7 @@ class Transfer:
         raise LogError(str(connection.failed.exception()))
 
     async def find_logs(self) -> dict[str, LogInfo | None]:
-        """Return the state of each partition's log, even a marked one, or None if it has none. Raises LogError."""
+        """Return the info of each partition's log, even if it is incomplete, or None if absent. Raises LogError."""
         return await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
 
     async def _for_each_log(self, work: Callable[[NatsLogReader], Awaitable[_Result]]) -> dict[str, _Result]:
@@ -128,14 +131,16 @@ class LogSaver(Transfer):
         return list_created_partitions(await self._retry(fetch_info))
 
     async def save(self, create_file: CreateFile, writers: Writers, previous: Mapping[str, SavedLog]) -> list[Path]:
-        """Save each partition's log up to a consistent cut, apart from the returned files of `previous`.
+        """Save each partition's log up to a consistent cut.
 
-        Raises LogChangedError, another LogError or OSError.
+        Files of the `previous` backup that are still valid are not written again. Return their paths, so that the
+        caller can add them to the new backup. Raises LogChangedError, another LogError or OSError.
         """
-        # The floors come first, so that the cut includes the checkpoints and journal records that allowed them.
+        # Fetch the floors before the cut. Retention raises a floor only after a newer checkpoint or journal state is
+        # stored, and the cut must include those records.
         floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
         ends = await self._find_cut(writers)
-        # Concurrently, so that retention does not overtake a log that waits for its turn.
+        # Save all logs concurrently. Otherwise retention could purge one log while the others are being saved.
         kept = await self._for_each_log(
             lambda log: self._save_log(
                 log, floors[log.partition], ends[log.partition], create_file, previous.get(log.partition)
@@ -202,7 +207,11 @@ class LogSaver(Transfer):
             self._progress(f"copying {log.partition}", sequence - first, last - first)
 
     async def _recheck(self, log: NatsLogReader, saved: SavedLog, origin: Origin) -> int:
-        """Compare the last batch and the next share of a saved log with the cluster. Return where that share ends."""
+        """Compare part of the previous backup with the cluster: its last batch, and a share of its older batches.
+
+        The share starts where the previous backup's comparison stopped. Return the sequence number at which it ends, or
+        0 if the next backup must start from the beginning.
+        """
         if not saved.length:
             return 0
         await self._compare(log, *saved.locate(saved.length), origin)
@@ -218,7 +227,10 @@ class LogSaver(Transfer):
         return sequence
 
     async def _compare(self, log: NatsLogReader, file: SavedFile, batch: Batch, origin: Origin) -> None:
-        """Raise LogChangedError if the cluster has other attempts. Other messages are not saved as they are."""
+        """Raise LogChangedError if the attempts in a saved batch differ from those in the cluster.
+
+        Only attempts are compared, because a backup rewrites all other messages.
+        """
         saved = [entry for entry in map(SavedMessage.parse, file.read(batch)) if entry.attempt is not None]
         if not saved or not batch.original:
             return
@@ -228,7 +240,9 @@ class LogSaver(Transfer):
         except LogError as error:
             if error.retryable:
                 raise
-            return  # they have just been removed, or the cluster has lost one, and needs its backups all the more
+            # Retention has just removed these messages, or the cluster has lost one. Neither must fail the backup:
+            # after a loss, the backups have the only copy.
+            return
         found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
         for entry in saved:
             if (entry.time, entry.attempt) != next(found, None):
@@ -237,7 +251,8 @@ class LogSaver(Transfer):
     async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
         """Return the attempts that retention keeps below the floor, in order.
 
-        A lost message cannot be told from a removed one there, so the attempts must lead to the floor's state.
+        Below the floor, a gap in the sequence numbers does not show whether a message was lost or removed. So this
+        applies the attempts, and raises LogError unless each stream reaches the state that the floor records for it.
         """
         cursors = {stream: floor.cursor_of(stream) for stream in floor.fold.streams}
         behind = {name: copy.copy(it.state) for name, it in cursors.items() if it.state != floor.fold.streams[name]}
@@ -262,9 +277,10 @@ class LogRestorer(Transfer):
     """Creates and fills the logs of a generation. Creating a log needs as many running servers as it has replicas."""
 
     async def begin(self, backup_id: str, now: LogTimeNs, record_bytes: int) -> LogTimeNs:
-        """Mark the restore of a backup as begun, unless it has begun before. Return the time at which it began.
+        """Create the logs and mark them as being restored. Return the time at which the restore began.
 
-        Raises LogsExistError if the cluster has any other logs of this generation, and otherwise LogError.
+        If an interrupted restore of the same backup is found, continue it, and return its original start time. Raises
+        LogsExistError if the cluster has any other logs of this generation, and LogError for other failures.
         """
         await self.check_server(record_bytes)
         found = await self.find_logs()
@@ -285,10 +301,10 @@ class LogRestorer(Transfer):
         await self._retry(partial(check_server, self._connection, record_bytes))
 
     async def mark(self, action: str, partition: str, marks: Mapping[str, str]) -> None:
-        """CREATE or UPDATE a log, with metadata that closes it until `finish`. Raises LogError."""
+        """CREATE or UPDATE a log, with `marks` in its metadata to keep readers out until `finish`. Raises LogError."""
         config = build_log_config(self._connection.address, partition)
         metadata = log_metadata(self._connection.address, partition) | dict(marks)
-        # A process that received the messages live would not notice the marks.
+        # Turn off republishing. A process that received the messages live would not check the marks.
         marked = config | {"metadata": metadata, "republish": None}
         await self._retry(partial(configure_log, self._connection, action, self._logs[partition], marked))
 
@@ -297,7 +313,7 @@ class LogRestorer(Transfer):
         await self._retry(partial(delete_log, self._connection, self._logs[partition]))
 
     async def store(self, messages: Mapping[str, Sequence[SavedMessage]]) -> None:
-        """Store the next messages of each partition. Raises LogError, also if its log does not end before them."""
+        """Append the next messages to each partition's log. Raises LogError, also if they do not continue that log."""
         await self._for_each_log(lambda log: self._store(log, messages.get(log.partition, ())))
 
     async def _store(self, log: NatsLogReader, messages: Sequence[SavedMessage]) -> None:
@@ -335,7 +351,7 @@ class LogRestorer(Transfer):
             pass
 
     async def _store_window(self, log: NatsLogReader, messages: Iterable[SavedMessage]) -> bool:
-        """Store the first of `messages`, and return whether there were any. Raises ConnectionError."""
+        """Store one window of `messages`, and return whether there were any. Raises ConnectionError."""
         window: list[tuple[str, bytes, dict[str, str]]] = []
         size = 0
         for message in messages:
@@ -344,7 +360,9 @@ class LogRestorer(Transfer):
                 headers[ORIGINAL_TIME] = str(message.time)
             data = message.data
             if message.kind == MessageKind.INDEX and len(data) + ENVELOPE_BYTES // 2 > self._connection.max_payload:
-                data = PART  # release 1.2 saved entries of any size, and readers can do without one
+                # Release 1.2 saved index entries of any size. Replace an oversized one with an empty placeholder,
+                # because readers can use an earlier entry.
+                data = PART
             window.append((self._find_subject(log, message), data, headers))
             size += len(data)
             if len(window) >= _WINDOW_MESSAGES or size >= _WINDOW_BYTES:
@@ -365,7 +383,7 @@ class LogRestorer(Transfer):
         return subjects.floor(log.partition) if message.kind == MessageKind.FLOOR else subjects.index(log.partition)
 
     async def finish(self) -> None:
-        """Remove the marks. That of the command partition is last, because a repeated restore looks for it."""
+        """Remove the marks from all logs. The command partition is last, because a rerun looks for its mark."""
         for name in sorted(self._logs, key=lambda name: name == COMMAND):
             config = build_log_config(self._connection.address, name)
             if name == COMMAND:
@@ -374,11 +392,11 @@ class LogRestorer(Transfer):
 
 
 class LogRetirer(Transfer):
-    """Retires the logs that a venue leaves (decision 275). It needs an indexer's permissions, and a quorum."""
+    """Retires the old logs after a move (decision 275). It needs an indexer's permissions, and a quorum of servers."""
 
     async def retire(self, note: MoveNote) -> None:
         """Seal the logs, so that the servers store nothing more, and mark them. Raises LogError."""
-        # Every start needs the command partition, so the first request retires the whole venue.
+        # Retire the command partition first. No venue starts without it, so that one request retires the whole venue.
         for name in sorted(self._logs, key=lambda name: name != COMMAND):
             await self._retry(partial(self._retire, self._logs[name], note))
 

@@ -9,12 +9,16 @@ from exchange.records.positions import StreamPosition
 from exchange.runtime.times import LogTimeNs
 
 FORMAT, RESTORED_FORMAT = "1", "2"
-"""The version of these messages, of the fold and of index entries. Each log's metadata records it.
+"""The format versions of an ordinary log and of a restored or moved log. A log's metadata records its format.
 
-Only a restored or moved log has a `Skip`, or messages with an ORIGINAL_TIME, which release 1.1 would misread.
+The version covers these messages, the fold's rules and the index entries. Only a restored or moved log can have a
+`Skip`, or messages with an ORIGINAL_TIME. Release 1.1 would misread both, so such a log has a format that 1.1 refuses.
 """
 ORIGINAL_TIME = "Ordinal-Time"
-"""The header in which a restored message has its first leader's timestamp, in nanoseconds. It replaces the new one."""
+"""The header that holds a restored message's original timestamp, in nanoseconds.
+
+The server gives the message a new timestamp when it is restored. Readers use the original one instead.
+"""
 
 _Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 _Payloads = Annotated[list[bytes], msgspec.Meta(min_length=1)]
@@ -26,9 +30,10 @@ class _Attempt(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Append(_Attempt, frozen=True, tag=1):
-    """Appends `runs` of (event time, payloads) from stream position `first`.
+    """Appends records to a stream, starting at stream position `first`. Each of `runs` is (event time, payloads).
 
-    A replica gives its `tag` and the fencing token 0. Any other writer gives no tag, and the token of its claim.
+    A replica sends its replica `tag` and the fencing token 0. Any other writer sends no tag, and the fencing token with
+    which it claimed the stream.
     """
 
     first: Annotated[StreamPosition, msgspec.Meta(ge=0)]
@@ -57,17 +62,17 @@ class Release(_Attempt, frozen=True, tag=3):
 
 
 class Share(_Attempt, frozen=True, tag=4):
-    """Opens a stream for replicas. It can then never be claimed."""
+    """Declares that a pair of replicas writes the stream. From then on, no process can claim it."""
 
 
 class Difference(_Attempt, frozen=True, tag=5):
-    """Reports that a replica computed other bytes for `position` than the stream has. It changes nothing."""
+    """Reports that a replica's output differs from the stream's record at `position`. It has no effect on the fold."""
 
     position: int
 
 
 class Skip(_Attempt, frozen=True, tag=6):
-    """Continues a restored partition at `position`, which leaves a lost range (decision 85)."""
+    """Makes a restored partition jump to `position`. The skipped positions become a lost range (decision 85)."""
 
     position: int
 
@@ -87,10 +92,12 @@ def decode_attempt(data: bytes) -> Attempt | None:
 
 
 class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
-    """A stored message of `size` bytes, with the sequence number and the time that the leader assigned to it.
+    """One decoded message of a log, with the sequence number and the timestamp that the leader assigned to it.
 
-    `attempt` is None for a message of an indexer, and if the message `is_malformed`, which includes a wrong subject.
-    `is_index` marks an index entry. If that is split, its head has the `size` of all its parts.
+    - `size` is in bytes. For the head of a split index entry (`parts.py`), it is the size of all the parts.
+    - `attempt` is None if an indexer wrote the message, or if the message is malformed.
+    - `is_index` is true for an index entry.
+    - `is_malformed` is true if the message cannot be decoded, or was stored under another stream's subject.
     """
 
     sequence: int

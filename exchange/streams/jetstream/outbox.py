@@ -1,12 +1,15 @@
 """Sends the records of a process's publications in one partition, and resends them if they do not appear in the fold.
 
-Messages are not acknowledged individually. Records go out in rounds, in the order in which their streams were staged.
-While the window is full they accumulate, so messages grow with the load and their number does not.
+Messages are not acknowledged individually. They are sent in *rounds*, which serve the streams in the order in which
+their records were staged. A round is in flight until the fold has appended its records. The *window* limits the number
+of rounds in flight. While the window is full, records accumulate. A higher load thus makes the messages larger, rather
+than more numerous.
 
-The exception is a broadcast, such as news for all members: the same record for thousands of streams, each of which
-needs a message of its own. Reports and heartbeats must not wait behind these, or the gateways would reject orders
-meanwhile. A broadcast therefore moves to a backlog, which shares each round with the other streams. A stream that gets
-a record of its own no longer waits for its turn in the backlog (decision 241).
+A broadcast is treated differently. News for all members, for example, puts the same record on thousands of streams, and
+each stream needs a message of its own. If reports and heartbeats waited behind those messages, the gateways would take
+the partition for stalled and reject orders. So the streams of a broadcast move to a *backlog*, which shares each round
+with the other streams. If a stream in the backlog gets another record, such as a report, it joins the normal queue
+again (decision 241).
 """
 
 import asyncio
@@ -32,24 +35,26 @@ from exchange.telemetry.log import logger
 RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
-"""The rounds in flight, and the size at which a round ends."""
+"""The most rounds in flight, and the size in bytes at which a round is full."""
 ROUND_STREAMS = 64
 """The most streams in a round. A round with a message for every member would hold up all other writers."""
 _STANDBY_DELAY_S = 0.25
 """How long a standby replica waits for the lead to append a record before it sends its own copy.
 
-A shorter delay elapses under saturation too, and the duplicates then add to the load.
+A shorter delay would also expire when the venue is merely overloaded, and the duplicates would add to that load.
 """
 _CHALLENGE_DELAY_S, _CHALLENGE_PAUSE_S = 0.02, 5.0
-"""A lead on a distant node is always late, but by less than that. So a standby challenges it after this shorter delay.
+"""The shorter delay with which a standby *challenges* the lead, and the pause between two challenges.
 
-Unless its copy arrives first, it does not try again for this pause, so that a busy log gets few duplicates.
+A lead on a distant node delays every order, but by less than _STANDBY_DELAY_S, so it would never be replaced. Now and
+then, the standby therefore sends its copy after this shorter delay. If that copy arrives first, the standby becomes the
+lead. Otherwise it pauses its challenges, so that a busy log gets few duplicates.
 """
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()
 
 _Waiting = dict[JetStreamPublication, MonotonicSeconds]
-"""Publications in the order of their turns, each with the time at which its oldest unsent record was staged."""
+"""Publications in the order in which to send them, each with the time at which its oldest unsent record was staged."""
 
 
 class _Round(NamedTuple):
@@ -60,7 +65,8 @@ class _Round(NamedTuple):
     def drop_durable(self) -> bool:
         """Drop the publications whose messages are durable, and return whether there were any.
 
-        Each counts as progress, because resending the rest of a round to a slow server would make it slower still.
+        Even a partly durable round counts as progress, and postpones the resend. Resending the rest of the round to a
+        slow server would make that server slower still.
         """
         durable = [publication for publication, end in self.ends.items() if publication.is_durable_below(end)]
         for publication in durable:
@@ -146,12 +152,12 @@ class Outbox:
         if state.owner != (self._connection.process, self._connection.instance):  # not claimed again by this client
             if not publication.is_released:
                 log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
-            # At once, so that the owner never finds `lost` set before it has been notified.
+            # Notify the writer now, not at the end of the batch, so that it never sees `lost` before `on_lost`.
             if publication.on_lost is not None:
                 publication.on_lost()
 
     def on_batch_end(self) -> None:
-        """Notify the writers of the records that have become durable, and send what has waited for them."""
+        """Notify the writers whose records have become durable, and send more rounds if the window has room again."""
         progressed, self._progressed = self._progressed, {}
         for publication in progressed:
             if publication.on_appended is not None and not publication.lost:
@@ -191,7 +197,7 @@ class Outbox:
             self._rounds.append(self._send_round(waiting))
 
     def _defer_broadcasts(self) -> None:
-        """Move the replicas' streams that wait with the same records to the backlog, if they exceed one round."""
+        """Move broadcasts to the backlog. A broadcast is more than ROUND_STREAMS replica streams with equal records."""
         groups: dict[object, list[JetStreamPublication]] = {}
         for publication in self._unsent:
             if publication.tag is not None:
@@ -202,7 +208,7 @@ class Outbox:
                     self._backlog[publication] = self._unsent.pop(publication)
 
     def _add_from_backlog(self, waiting: _Waiting) -> _Waiting:
-        """Return the streams of the next round. The backlog gets at least half of it, so that it ends at any load."""
+        """Return the streams of the next round. The backlog gets at least half of them, so it drains at any load."""
         room = max(ROUND_STREAMS - len(waiting), ROUND_STREAMS // 2)
         oldest: _Waiting = {}
         finished = []
@@ -221,7 +227,7 @@ class Outbox:
         ends, size = {}, 0
         for publication in islice(waiting, ROUND_STREAMS):
             subject = self._tailer.log.subject_of(publication.name)
-            self._tailer.follow(publication.name)  # the tailer drops a released stream while it is idle
+            self._tailer.follow(publication.name)  # the tailer may have stopped following an idle, released stream
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
                 data = encode_attempt(message)
@@ -229,7 +235,7 @@ class Outbox:
                 self._connection.publish(subject, data, self._reply_subject if self._resends else "")
                 ends[publication], size = message.first + message.count, size + len(data)
             if publication.unsent_since is None:
-                # Its next records wait behind the streams that this round has left out.
+                # Leave the queue, so that this stream's next records go behind the streams that are still waiting.
                 self._unsent.pop(publication, None)
                 self._backlog.pop(publication, None)
         return _Round(ends)
@@ -261,7 +267,8 @@ class Outbox:
     async def _is_leader_isolated(self) -> bool:
         """Return whether a resend would go to a leader that has lost its quorum, but has not stepped down yet.
 
-        When it rejoins, that server discards its uncommitted messages at about one per second before it catches up.
+        Such a leader cannot commit the resent messages, and they delay its recovery. When it rejoins, it discards its
+        uncommitted messages at only about one per second before it catches up.
         """
         with suppress(ConnectionError):
             return (await self._tailer.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)

@@ -1,25 +1,26 @@
 """Splits an index entry or a floor that is too large for one message. Sans-I/O.
 
-The parts are stored on the index subject, and a head that lists them takes the place of the whole. A prefix tells these
-messages from index entries.
+The *parts* are stored as separate messages on the index subject. A small *head*, which lists their sequence numbers, is
+stored in place of the index entry or floor. Parts, heads and excerpts each start with a prefix, by which a reader tells
+them from index entries.
 """
 
 import msgspec
 
 PART, HEAD, EXCERPT = b"part:", b"head:", b"excerpt:"
 ENVELOPE_BYTES = 4096
-"""The room that a message needs beside its content, for stream names and headers."""
+"""The bytes that are reserved in each message for stream names and headers, in addition to its content."""
 
 
 class Head(msgspec.Struct, array_like=True, frozen=True):
-    """The messages at `sequences` hold the parts of `size` bytes of content, in order."""
+    """Lists the parts of a split index entry or floor: their sequence numbers in order, and their total bytes."""
 
     sequences: list[int]
     size: int
 
 
 def split_into_parts(content: bytes, max_payload: int, *, is_forced: bool = False) -> list[bytes]:
-    """Return the messages that hold the parts of `content`, or none if it fits in one and is not `is_forced`."""
+    """Split `content` into part messages. Return an empty list if it fits in one message, unless `is_forced`."""
     size = max_payload - ENVELOPE_BYTES
     if len(content) <= size and not is_forced:
         return []
@@ -27,7 +28,7 @@ def split_into_parts(content: bytes, max_payload: int, *, is_forced: bool = Fals
 
 
 def join_parts(parts: list[bytes]) -> bytes:
-    """Return the content that was split. Its own checksum reveals a missing or wrong part."""
+    """Reassemble the content. It has its own checksum, so a missing or wrong part is detected when it is decoded."""
     return b"".join(part.removeprefix(PART) for part in parts)
 
 
@@ -47,5 +48,5 @@ def decode_head(data: bytes) -> Head | None:
 
 
 def is_index_entry(data: bytes) -> bool:
-    """Return whether a message on the index subject is an entry or its head."""
+    """Return whether a message on the index subject is an index entry, or the head of a split index entry."""
     return not data.startswith((PART, EXCERPT))

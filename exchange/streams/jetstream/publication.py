@@ -17,12 +17,15 @@ from exchange.streams.jetstream.fold import StreamFold
 from exchange.streams.jetstream.messages import Append
 
 MESSAGE_BYTES = 256 * 1024
-"""The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""
+"""The maximum size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""
 _RECORD_OVERHEAD_BYTES, _RUN_OVERHEAD_BYTES = 5, 16
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""
 _UNCOMPARED_BYTES = 256 * 1024
-"""The other replica's latest records that are kept until this replica has computed them, for the comparison."""
+"""The size limit of the buffer for records that the other replica has appended, but this replica has yet to compute.
+
+They are kept so that this replica can compare its own output with them. Above the limit, the oldest are dropped.
+"""
 
 
 class _Run(NamedTuple):
@@ -55,7 +58,7 @@ class Sender(Protocol):
 class JetStreamPublication(Publication):
     """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `durable` are equal.
 
-    An untagged publication always owns its stream, and `fencing_token` is that of its claim.
+    A publication without a replica `tag` has claimed its stream, and writes with the `fencing_token` of that claim.
     """
 
     def __init__(self, sender: Sender, partition: str, name: str, tag: str | None, from_end: bool) -> None:
@@ -88,7 +91,7 @@ class JetStreamPublication(Publication):
     # --- the writer's interface
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Stage the next records, unless the stream is lost. Those that the stream already has are not sent."""
+        """Stage the next records, unless ownership was lost. Records that the stream already has are not sent."""
         assert not self.starts_at_end, "staged before the end was known"
         if self.lost or not payloads:
             return
@@ -131,7 +134,7 @@ class JetStreamPublication(Publication):
         await self._sender.wait_for_progress()
 
     def release(self) -> None:
-        """Answer later probes that the stream is free."""
+        """Mark the stream as released, so that a process that probes this owner is told that the stream is free."""
         self.is_released = True
 
     # --- the engine's interface
@@ -157,7 +160,7 @@ class JetStreamPublication(Publication):
             self._unsent.popleft()
 
     def mark_lost(self) -> None:
-        """Discard the staged records, because the stream has a higher fencing token."""
+        """Note that the stream has been claimed with a higher fencing token, and discard the staged records."""
         self.lost, self.is_open = True, False
         self.restart(self.next)
 
@@ -168,11 +171,11 @@ class JetStreamPublication(Publication):
 
     @property
     def gap_at(self) -> int | None:
-        """The position of the first retained record if it is beyond the stream's end, so that it cannot be appended."""
+        """The position of the first retained record, if it would leave a gap after the stream's end. Otherwise None."""
         return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
 
     def summarize_unsent(self) -> tuple[bytes, bytes, int] | None:
-        """Return the first and last unsent record and the retained size, which compare faster than all records."""
+        """Return a cheap fingerprint of the unsent records: the first one, the last one and the retained bytes."""
         if not self._unsent:
             return None
         return self._unsent[0].payloads[0], self._unsent[-1].payloads[-1], self.retained_bytes
@@ -188,13 +191,13 @@ class JetStreamPublication(Publication):
         return Append(self.partition, self.name, StreamPosition(first), self.fencing_token, self.tag, runs)
 
     def is_durable_below(self, end: int) -> bool:
-        """Return whether no record below `end` is retained."""
+        """Return whether all staged records below `end` are durable, so that they are no longer retained."""
         return not self._retained or self._retained[0].first >= end
 
     def rewind(self) -> None:
         """Queue all retained records again, because a message may have been lost."""
         if self._identical_records and self.gap_at is not None:
-            self.restart(self.next)  # any later record replaces them
+            self.restart(self.next)  # a clock's ticks are all alike, so drop those that would leave a gap
         self._unsent = self._retained.copy()
 
     # --- comparing replicas

@@ -1,27 +1,33 @@
 """Decides when a read that has no reply is sent again. Sans-I/O.
 
-A read goes to a random server. A failed one never answers and a busy one answers late, and a reader cannot tell which
-it has met. It therefore goes by its recent reads: it waits longer after late replies, and less after a lost read.
+A read goes to a random server. A failed server never answers, and a busy server answers late. While it waits, a reader
+cannot tell the two apart, so it adapts its timeout to its recent reads. It waits longer after late replies, and retries
+sooner after a lost read.
 
-The reply may also be waiting on a full route between two servers, where the reader cannot see it. Each repetition would
-then add another batch to that queue, until no read is answered in time. So batches shrink while sends go unanswered.
+The reply may also be queued on a congested route between two servers, where the reader cannot see it. Each retry would
+then add another batch to that queue, until no read is answered in time. So the reader asks for smaller batches while
+its sends go unanswered.
 """
 
 from exchange.runtime.times import MonotonicSeconds
 
 _MEMORY_S = 10.0
-"""How long a late reply or a lost read counts."""
+"""How long a late reply or a lost read affects the timeouts of later reads."""
 _EARLY_WAITS_S = (0.02, 0.02, 0.04)
-"""After a read was lost, the next ones are first repeated after these waits.
+"""The short timeouts of a read's first sends, which are used if another read has recently been lost.
 
-While a route keeps failing and reconnecting, a share of all reads is lost, and a command makes dozens in a row.
+While a route between servers flaps, a share of all reads is lost. An operator command makes dozens of reads in a row,
+so a full timeout for each lost read would add up.
 """
 _LOST_S = 0.2
-"""A read counts as lost only if the repetition that was answered came at least this much later."""
+"""A read counts as lost if the send that got the reply was made at least this long after the first send."""
 _MARGIN = 2
-"""A read gets this many times as long as the slowest recent one has taken."""
+"""The minimum timeout of a send, as a multiple of the time that the slowest recent reply took."""
 _LEAST_SENDS = 3
-"""A server may also fail just after a slow reply, and orders may wait for the read."""
+"""The minimum number of sends within a read's overall timeout, however slow recent replies have been.
+
+A server can also fail just after a slow reply, and orders may be waiting for the read.
+"""
 _LARGEST_DIVISOR = 64
 
 
@@ -30,7 +36,7 @@ class ResendPolicy:
 
     def __init__(self) -> None:
         self.batch_divisor = 1
-        """The next send asks for only this fraction of a full batch."""
+        """The number by which the size of a full batch is divided for the next send."""
         self._lossy_until = self._slow_until = float("-inf")
         self._slowest_s = 0.0
 
@@ -41,7 +47,8 @@ class ResendPolicy:
         least_s = _MARGIN * self._slowest_s if now < self._slow_until else 0.0
         sends = max_sends if least_s * max_sends <= timeout_s else max(_LEAST_SENDS, int(timeout_s / least_s))
         early = _EARLY_WAITS_S if now < self._lossy_until and sends == max_sends else ()
-        # Three sends could all reach the same hung server, so the saved ones follow before the read fails.
+        # Slow replies may have reduced the number of sends to three, and all three could reach the same hung server. So
+        # the omitted sends are still made at the end, before the read fails.
         saved = [timeout_s / max_sends] * (max_sends - sends)
         return [max(least_s, wait_s) for wait_s in early] + [timeout_s / sends] * sends + saved
 
@@ -50,7 +57,7 @@ class ResendPolicy:
         self.batch_divisor = min(2 * self.batch_divisor, _LARGEST_DIVISOR)
 
     def on_reply(self, first_sent_at: MonotonicSeconds, sent_at: MonotonicSeconds, now: MonotonicSeconds) -> None:
-        """Note the first reply to a read, which answers the send at `sent_at`."""
+        """Note a read's first reply. `sent_at` is the time of the send that it answers, which may be a retry."""
         self.batch_divisor = max(self.batch_divisor // 2, 1)
         if sent_at - first_sent_at >= _LOST_S:
             self._lossy_until = now + _MEMORY_S

@@ -1,7 +1,8 @@
-"""Applies `history = "remove"`: raises the floors of the logs, and later purges what is below them.
+"""Applies `history = "remove"`: raises the floors of the logs, and later purges the messages below them.
 
-JetStream's own limits cannot be used, because they know nothing of checkpoints. The purge comes one pass after the
-floor, so that every server has the floor by then.
+JetStream's own retention limits cannot be used, because they would remove records that a checkpoint still needs.
+Retention runs in periodic passes. One pass publishes a floor, and only the next pass purges up to it. By then every
+server has the floor, so a reader that misses a purged message can always find out why.
 """
 
 import asyncio
@@ -45,16 +46,22 @@ from exchange.telemetry.failure_streak import FailureStreak
 from exchange.telemetry.log import logger
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
-"""The bounds of the interval between passes, which is otherwise `history_s`."""
+"""The shortest and the longest interval between passes. Within these bounds, the interval is `history_s`."""
 _PURGE_MESSAGES = 10_000
-"""The least range of sequence numbers in one purge request. A server stores no new message while it purges."""
-_STEPS = 16
-"""A long log's floor rises only by at least one part in this many.
+"""The minimum range of sequence numbers that one purge request covers.
 
-However little a request purges, the server reads every file that has the subject, including those that it keeps.
+A long purge is split into several requests, because a server stores no new message while it handles one.
+"""
+_STEPS = 16
+"""Sets the smallest step by which a long log's floor rises: about 1/_STEPS of the messages that are kept.
+
+Smaller steps would waste work. Even for a small purge, the server reads every file that contains the subject.
 """
 INLINE_FLOOR_BYTES = 4096
-"""A larger floor is stored in parts. Readers check for a new floor after each batch, and then fetch only its head."""
+"""The size above which a floor is stored in parts.
+
+Readers check for a new floor after each batch. If the floor is in parts, that check fetches only its small head.
+"""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
@@ -62,20 +69,23 @@ log = logger()
 
 @dataclass(slots=True)
 class _Needed:
-    """The first needed position of a partition, if any, and the first needed stream position of some streams."""
+    """What the checkpoints need of one partition: its records from `position`, and some streams from given positions.
+
+    `position` is None if the partition is no decoder's input.
+    """
 
     position: int | None = None
     streams: dict[str, int] = field(default_factory=dict)
 
     def is_after(self, fold: PartitionFold) -> bool:
-        """Return whether every needed record comes after the state `fold`."""
+        """Return whether every needed record comes after `fold`, so that the log up to `fold` may be removed."""
         if self.position is not None and fold.end > self.position:
             return False
         return all(fold.end_of(stream) <= first for stream, first in self.streams.items())
 
 
 class NatsRetainer:
-    """The retention task of one indexer. Those of several indexers can run concurrently."""
+    """The retention task of one indexer. Several indexers can safely run theirs at the same time."""
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
         self.retention = retention
@@ -94,7 +104,7 @@ class NatsRetainer:
                 continue
             try:
                 for tailer in self._tailers.values():
-                    if tailer.is_paused:  # a checkpoint of one partition also keeps records of the others
+                    if tailer.is_paused:  # every fold must be current, because one partition's needs limit all floors
                         await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:
@@ -120,7 +130,8 @@ class NatsRetainer:
         if not all(tailer.is_open for tailer in tailers.values()):
             return
         needed = await self._find_needed()
-        # As in one shared log, a checkpoint also keeps the later records of other partitions, which an audit needs.
+        # Use one cutoff time for all partitions, as if they shared one log. If a checkpoint holds back one partition,
+        # the others keep their records from that time on too, because an audit needs them.
         cutoff = now_ns - self.retention.age_s * SECOND_NS
         for name in needed.keys() & tailers.keys():
             cutoff = await _lower_cutoff(tailers[name], needed[name], cutoff)
@@ -167,7 +178,7 @@ class NatsRetainer:
             raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
 
     async def _purge(self, tailer: LogTailer, purged: Floor, floor: Floor) -> None:
-        """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""
+        """Remove the messages below a floor. The message at the floor stays, for `NatsLogReader.verify` to read."""
         reader, size = tailer.log, _PURGE_MESSAGES + 2 * _measure_step(tailer, floor.fold)
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
@@ -187,12 +198,12 @@ class NatsRetainer:
 
 
 def _measure_step(tailer: LogTailer, floor: PartitionFold) -> int:
-    """Return the number of messages that are not worth a purge, if the log is kept from `floor` on."""
+    """Return the number of messages by which a floor must rise to be worth a purge, if `floor` is the new floor."""
     return max(0, tailer.fold.sequence - floor.sequence - tailer.log.reach) // _STEPS
 
 
 async def _complete_placements(reader: NatsLogReader, current: Floor, fold: PartitionFold) -> PartitionFold:
-    """Return a state above the `current` floor as the next floor needs it: with all placements, and no excerpts."""
+    """Return a copy of `fold` for use in the floor after `current`. It has all placements, and no excerpts."""
     if fold.placed_from <= current.fold.end:
         added = [it for it in fold.placements if it.position >= current.fold.end]
     else:
@@ -207,15 +218,16 @@ async def _list_clock_steps(tailer: LogTailer) -> list[Placement]:
 
 
 def _correct_time(fold: PartitionFold, steps: Sequence[Placement]) -> UtcNs:
-    """Return the venue time of an earlier state, but at most that of any later step of the clock.
+    """Return the venue time of an earlier fold, capped by the time of each clock step that was accepted after it.
 
-    Time is set back only at such a step, so the result never decreases along the log.
+    An accepted step is the only way in which venue time can go back. So the capped time never decreases along the log,
+    as a binary search requires.
     """
     return min([fold.clock.time, *(step.sequencing_time for step in steps if step.sequence > fold.sequence)])
 
 
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
-    """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
+    """Return the earlier of `cutoff` and the time at which a partition's first needed record was stored."""
     if needed.is_after(tailer.fold):
         return cutoff
     last, steps = tailer.fold.sequence, await _list_clock_steps(tailer)
@@ -231,7 +243,11 @@ async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> Ut
 
 
 async def _find_tails(tailer: LogTailer, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
-    """Return a cursor for each session stream of which a failover needs records that precede `fold`."""
+    """Return the `tails` of a new floor at `fold`.
+
+    A gateway that takes over a session reads the journal from its last full state record. If that record is below the
+    new floor, the journal gets a cursor, from which on its messages are kept.
+    """
     reader, tails = StreamReader(tailer.log), {}
     for name, state in fold.streams.items():
         first = find_journal_tail(tailer.fold.end_of(name))

@@ -1,7 +1,10 @@
 """One of the files that hold a partition's log in a backup.
 
-A file has consecutive messages, and then a table of their batches, so that a reader need not scan it. Up to release
-1.3, a partition had one file without a table. Such a file is scanned when it is opened.
+A file has consecutive messages, followed by a table of their batches, so that a reader need not scan the file. Up to
+release 1.3, a partition had one file without a table. Such a file is scanned when it is opened.
+
+A backup renumbers the messages (see `saved_log.py`). Sequence numbers in this module are the backup's own, unless they
+are said to be the cluster's.
 """
 
 import os
@@ -26,11 +29,11 @@ from exchange.streams.jetstream.parts import is_index_entry
 _NAME = re.compile(r"(?P<partition>[^.]+)(\.(?P<after>[0-9]{12}))?\.messages")
 _MAGIC, _MAGIC_WITHOUT_TABLE = b"ORDNATS2", b"ORDNATS1"
 _HEADER = struct.Struct("<qBI")
-"""A message's time, kind and size."""
+"""The header before each message in a file: its time, its kind and its size."""
 _FOOTER = struct.Struct("<II")
-"""The table's size and CRC-32."""
+"""The last bytes of a file: the size and the CRC-32 of its table."""
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
-"""A batch ends with the message that reaches either limit."""
+"""The size limits of a batch. The message that reaches either limit is the batch's last."""
 
 
 class MessageKind(IntEnum):
@@ -42,7 +45,7 @@ class MessageKind(IntEnum):
 
 
 class SavedMessage(NamedTuple):
-    """A message with the time that its first leader gave it."""
+    """A message in a backup. `time` is its original timestamp, which is preserved through every restore."""
 
     sequence: int
     time: LogTimeNs
@@ -61,9 +64,10 @@ class SavedMessage(NamedTuple):
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
-    """The `count` messages after the sequence number `after`, which are read at once. An index entry is alone in one.
+    """A group of messages that are read together: the `count` messages after the sequence number `after`.
 
-    `original` is the sequence number that the first has in the cluster, or 0 if it does not follow the floor there.
+    An index entry always has a batch to itself. `original` is the cluster's sequence number of the first message. It is
+    0 for the floor and the messages below it.
     """
 
     after: int
@@ -81,9 +85,10 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True):
-    """The log that was saved. `floor` and `last` are sequence numbers in the cluster.
+    """Identifies the cluster's log that was saved. `floor` and `last` are the cluster's sequence numbers.
 
-    `rechecked` is the saved message after which the next backup goes on to compare old messages with the cluster.
+    Each backup compares a share of the old saved messages with the cluster. `rechecked` is the saved sequence number
+    after which the next backup continues that comparison.
     """
 
     generation: int
@@ -92,12 +97,16 @@ class Origin(msgspec.Struct, array_like=True, frozen=True):
     rechecked: int = 0
 
     def continues(self, earlier: "Origin | None") -> bool:
-        """Return whether this log is saved with the same sequence numbers as an earlier state of it."""
+        """Return whether an earlier backup can be continued. A restore or a new floor renumbers the saved messages."""
         return earlier is not None and (earlier.generation, earlier.floor) == (self.generation, self.floor)
 
 
 class Table(msgspec.Struct, array_like=True):
-    """Describes a file. `last` and `floor` are saved sequence numbers. Only a log's last file counts for `origin`."""
+    """The table at the end of a file.
+
+    `last` is the sequence number of the file's last message, and `floor` that of the log's floor, or 0. `origin` is
+    valid only in a log's last file.
+    """
 
     last: int
     floor: int = 0
@@ -132,7 +141,10 @@ class Table(msgspec.Struct, array_like=True):
 
 
 class SavedFileWriter:
-    """Writes the messages that follow the sequence number `after`. `floor` is that of an earlier file's floor, or 0."""
+    """Writes one file, with the messages that follow the sequence number `after`.
+
+    `floor` is the sequence number of the log's floor if an earlier file contains it, and otherwise 0.
+    """
 
     def __init__(self, file: BinaryIO, after: int, floor: int) -> None:
         self._file = file
@@ -151,7 +163,7 @@ class SavedFileWriter:
 
 
 class SavedFile:
-    """Reads the messages that follow the sequence number `after`. Raises LogError if they are damaged, and OSError."""
+    """Reads one file, whose messages follow the sequence number `after`. Raises LogError for damage, or OSError."""
 
     def __init__(self, path: Path, after: int) -> None:
         self.path = path

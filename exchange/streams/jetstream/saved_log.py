@@ -1,11 +1,13 @@
 """A partition's log as files in a backup, and the `History` of such files.
 
-The files have the messages that a restore stores, each with its original time. Their sequence numbers count from 1
-without a gap, because a server assigns no others. Retention leaves gaps, so `SavedLogWriter` renumbers the messages
-that it has spared, and writes a floor and index entries that refer to the new numbers. No position or time changes.
+The files contain exactly the messages that a restore will publish, each with its original timestamp. A server numbers
+the messages of a new log from 1 without gaps, so the files must number them in the same way. But retention leaves gaps
+in the source log. `SavedLogWriter` therefore renumbers the messages, and writes a floor and index entries that refer to
+the new numbers. No record's position or time changes.
+
 The files have no excerpts. The indexers write new ones after a restore.
 
-A file never changes, so the next backup takes over the old files and adds its own (decision 267).
+A file never changes, so the next backup reuses the old files and adds new ones (decision 267).
 """
 
 from bisect import bisect_left, bisect_right
@@ -52,12 +54,15 @@ from exchange.streams.jetstream.saved_file import (
 )
 
 FILE_BYTES = 32 * 1024 * 1024
-"""A file ends with the message that reaches this size."""
+"""The size at which a file is full. The next message starts a new file."""
 SMALL_FILE_BYTES = 256 * 1024
-"""A smaller last file is written again with the new messages, so that frequent backups do not leave many files."""
+"""The size below which the previous backup's last file is not reused, but rewritten together with the new messages.
+
+This keeps frequent backups from leaving many small files.
+"""
 
 CreateFile = Callable[[str], AbstractContextManager[BinaryIO]]
-"""Creates the file with this name among a backup's saved logs."""
+"""A function that creates a file of the given name in the backup's directory of saved logs."""
 
 
 class SavedLogWriter:
@@ -84,7 +89,7 @@ class SavedLogWriter:
             self._add_to_index(time, parts, 0)
 
     def resume(self, previous: "SavedLog") -> list[Path]:
-        """Continue a saved log. Return those of its files that the caller must add to the new backup."""
+        """Continue the log of the previous backup. Return the old files that the caller must add to the new backup."""
         self._fold, last = previous.fold_to_end(), previous.files[-1]
         if last.table.end_offset >= SMALL_FILE_BYTES:
             self._open_file(previous.length, last.table.floor)
@@ -104,7 +109,8 @@ class SavedLogWriter:
             messages = _split(encode_index_entry(self._fold), self._fold.sequence + 1)
             self._add_to_index(entry.time, messages, entry.sequence)
         else:
-            self._add_to_index(entry.time, [PART], entry.sequence)  # only its time counts
+            # an empty placeholder, because the fold needs only this message's timestamp
+            self._add_to_index(entry.time, [PART], entry.sequence)
 
     def finish(self, origin: Origin) -> None:
         """Complete the last file."""
@@ -132,14 +138,21 @@ class SavedLogWriter:
 
 
 def _split(content: bytes, sequence: int) -> list[bytes]:
-    """Return the messages, from `sequence` on, of an index entry or a floor: itself, or a head and then its parts."""
-    parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)  # the least that a restore requires of a server
+    """Return the messages that store an index entry or a floor, starting at `sequence`.
+
+    If `content` fits in one message, it is the only message. Otherwise they are a head, followed by the parts.
+    """
+    parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)  # fits any server that a restore accepts
     head = Head(list(range(sequence + 1, sequence + 1 + len(parts))), len(content))
     return [encode_head(head), *parts] if parts else [content]
 
 
 def _renumber(floor: Floor, spared: Sequence[int]) -> Floor:
-    """Return the floor of a log that consists of the messages numbered `spared`, followed by that floor."""
+    """Return `floor` with the sequence numbers of the saved log.
+
+    `spared` has the old sequence numbers of the messages that are kept below the floor. In the saved log, these
+    messages are numbered from 1, and the floor follows them.
+    """
     fold = copy_fold(floor.fold)
     fold.sequence = len(spared) + 1
     fold.placements = [replace(it, sequence=bisect_right(spared, it.sequence)) for it in fold.placements]
@@ -157,7 +170,7 @@ class SavedLog:
         self.files = files
         self.length = table.last
         self.origin = table.origin
-        """None if release 1.3 or earlier has saved the log."""
+        """The cluster's log from which this one was saved, or None in a backup made by release 1.3 or earlier."""
         self.floor = Floor(PartitionFold(partition))
         if table.floor:
             floor = decode_floor(self._read_joined(table.floor))
@@ -239,7 +252,7 @@ class SavedLog:
         return self._fold_from(self.length, ignore_progress)
 
     def verify(self, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> PartitionFold:
-        """Check every message after the floor and the leading `trusted` files. Return the state after the last one."""
+        """Check the messages after the floor, except in the leading files that are `trusted`. Return the final fold."""
         return self._fold_from(next((it.after for it in self.files if it.path not in trusted), self.length), progress)
 
     def _fold_from(self, sequence: int, progress: Progress) -> PartitionFold:
@@ -262,7 +275,10 @@ class SavedLog:
 
 
 def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
-    """Return whether an index entry has the state `fold`. One of release 1.2 also has the trimmed placements."""
+    """Return whether the `saved` fold of an index entry equals `fold`.
+
+    Placements that `fold` has dropped are ignored, because an index entry of release 1.2 still has them.
+    """
     placements = [it for it in saved.placements if it.position >= fold.placed_from]
     return replace(saved, placements=placements, placed_from=max(saved.placed_from, fold.placed_from)) == fold
 

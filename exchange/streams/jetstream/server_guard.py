@@ -1,7 +1,8 @@
-"""Keeps a node's own NATS server from holding up the others.
+"""Keeps a node's own NATS server from holding up the other servers when it is stalled or slow.
 
-`guard_policy.py` decides. This module measures for it, performs its actions, and answers the guards of the other nodes.
-Nothing here touches the server's disk from the event loop.
+`guard_policy.py` makes the decisions. This module does the I/O: it takes the measurements, performs the actions, and
+answers the guards of the other nodes. It touches the server's disk only from a thread, because that disk may be
+stalled.
 """
 
 import asyncio
@@ -35,13 +36,17 @@ from exchange.telemetry.status import DiskStall, SlowServer
 
 _PROGRAM = "nats-server"
 _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"
-"""Each takes the place of a connection's instance in the subject of a probe, which every NATS user may already send."""
+"""The last tokens of the subjects on which the guards talk to each other.
+
+Each subject has the form of `Subjects.owner`, with the token as the instance, because every NATS user already has
+permission to publish there.
+"""
 _SOUND, _UNSOUND = b"sound", b"unsound"
 _PROMPT_S, _TIMEOUT_S, _TRANSFER_TIMEOUT_S = 0.25, 1.0, 4.0
 _SLOW_SERVER_TIMEOUT_S = 30.0
-"""A server with a slow disk answers only after several syncs."""
+"""The timeout for asking a slow server which logs it leads. With a slow disk, it answers only after several syncs."""
 _CHECK_S = 0.25
-"""How soon a finding is acted on."""
+"""The interval at which the guard asks its policy whether a link test or a handover is due."""
 log = logger()
 
 
@@ -67,17 +72,17 @@ class ServerGuard:
         self._name_indexer = name_indexer
         address, process = connection.address, connection.process
         self._home = Viewpoint(address, process, address.servers[0])
-        """The indexer's own connection leaves this server when it is slow."""
+        """A connection that stays with the node's own server. The indexer's main connection leaves a slow server."""
         self._views = {url: Viewpoint(address, process, url) for url in choose_neighbours(address)}
         self._policy = GuardPolicy(self._server, str(watcher.directory), address.partitions, self._views)
 
     @property
     def stall(self) -> DiskStall | None:
-        """None unless the disk is stalled, or the server is still suspended for that."""
+        """The current disk stall, or None. A stall lasts for as long as the server is suspended because of it."""
         return self._policy.stall
 
     def start(self) -> None:
-        """Guard the server until the connection is closed, and then leave it running."""
+        """Guard the server until the connection is closed. If the server is suspended at that point, resume it."""
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
         connection.spawn(self._play_rounds())
@@ -157,7 +162,10 @@ class ServerGuard:
             await self._step(due)
 
     async def _look_up_groups(self, view: Viewpoint) -> None:
-        """Ask for the servers of each log, because the tailers may never open on a link that is slow from the start."""
+        """Ask a neighbouring server which servers store each log.
+
+        The tailers normally report this, but they may never open if the node's link is slow from the start.
+        """
         while unknown := self._policy.list_unknown_groups():
             await asyncio.sleep(ROUND_S)
             for partition in unknown:
@@ -203,7 +211,7 @@ class ServerGuard:
         return self._connection.subjects.owner(self._name_indexer(server), topic)
 
     async def _ask(self, connection: Connection, server: str, topic: str, timeout_s: float) -> bool:
-        """Return whether another server's node answers that all is well."""
+        """Ask the guard on another server's node about `topic`, and return whether it answers _SOUND in time."""
         subject, own_url = self._name_subject(server, topic), self._home.url.encode()
         try:
             return await connection.request(subject, own_url, timeout_s) == _SOUND
@@ -234,7 +242,7 @@ class ServerGuard:
 
     def _send_bulletin(self, bulletin: events.Bulletin, servers: list[str]) -> None:
         for server in servers:
-            for view in self._views.values():  # either may lead to a slow server
+            for view in self._views.values():  # send through both neighbours, because either may be slow
                 view.connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
 
     def _subscribe_to_bulletins(self, connection: Connection) -> None:
@@ -265,7 +273,10 @@ class ServerGuard:
 
 
 def _time_sync_in(directory: Path) -> float:
-    """Return the seconds until the disk has stored a byte or has refused it. A full or failed disk is not stalled."""
+    """Return the seconds that it takes to fsync one byte in `directory`.
+
+    Return 0 after an error, because a full or failed disk is not a stalled one.
+    """
     with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
         os.write(file.fileno(), b"\0")
         started = time.monotonic()

@@ -1,6 +1,7 @@
 """Chooses the NATS server of a connection: the most preferred one that reaches the partitions' leaders.
 
-A server that is cut off from the others still accepts connections and answers pings, so neither shows that it works.
+A server that is cut off from the others still accepts connections and answers pings. So a process tests a server with a
+*survey*: it requests every log's info through that server, and notes which logs' leaders answer.
 """
 
 import asyncio
@@ -35,9 +36,10 @@ _HEAD_START_S = 0.25
 """How long a server is tried alone, before the next one is tried as well."""
 _SURVEY_TIMEOUT_S = 1.0
 _SURVEY_REQUEST = b"{" + b" " * 1500 + b"}"
-"""An empty request that fills a packet, so that it fails on a path that loses only large packets.
+"""The first request of a survey. It is padded to fill a packet, so that it fails on a path that drops large packets.
 
-It is a survey's first request. The others wait behind it, and stay small, because each reaches every server.
+The survey's other requests are queued behind it on the same connection, so they fail with it. They are not padded,
+because each request is forwarded to every server.
 """
 _CANCEL_RETRY_S = _DISCARD_TIMEOUT_S = 0.05
 log = logger()
@@ -55,14 +57,17 @@ class ServerLink:
     _received: tuple[int, int] = (0, 0)
 
     def note_progress(self) -> None:
-        """Count anything that has arrived since the last call as the answer to a ping, which waits behind it."""
-        # nats-py has no public way to see part of a message, or to reset its count.
+        """Treat any data received since the last call as a pong, because the real pong may be queued behind it."""
+        # nats-py has no public way to see a partly received message, or to reset its count of unanswered pings.
         before, self._received = self._received, (self.client.stats["in_msgs"], len(self.client._ps.buf))
         if self._received != before:
             self.client._pings_outstanding = 0
 
     async def receive_backlog(self, *unless: asyncio.Future[bool]) -> None:
-        """Wait until all that the server has sent so far has arrived, the link is lost, or one of `unless` is done."""
+        """Wait until everything that the server has sent so far has arrived, by pinging the server.
+
+        Return early if the link is lost, or if any of the futures in `unless` is done.
+        """
 
         async def ping() -> bool:
             await self.client.flush(_BACKLOG_TIMEOUT_S)
@@ -85,7 +90,10 @@ class ServerLink:
             self._abort()
 
     def _abort(self) -> None:
-        """End what nats-py leaves behind if it closes while its output is stuck. It has no public way to abort."""
+        """Cancel the client's tasks and abort its socket.
+
+        nats-py leaves them running if it is closed while its output is blocked, and has no public way to abort.
+        """
         client = self.client
         handlers = [subscription._wait_for_msgs_task for subscription in client._subs.values()]
         for task in filter(None, (client._ping_interval_task, client._reading_task, client._flusher_task, *handlers)):
@@ -100,8 +108,8 @@ class ServerLink:
 class ServerChooser:
     """Connects the NATS user `process`, whose reply subjects start with `inbox`.
 
-    A server is given up when nothing has come from it for `silence_s`.
-    The chooser calls `on_closed` when any link closes, and `on_denied` when a server rejects a subject.
+    A link is dropped if nothing has arrived from its server for `silence_s`. The chooser calls `on_closed` when any
+    link closes, and `on_denied` when a server denies permission for a subject.
     """
 
     def __init__(
@@ -114,7 +122,7 @@ class ServerChooser:
         on_denied: Callable[[StreamClientError], None],
     ) -> None:
         self.failures: dict[str, str] = {}
-        """Why each server could not be used, by its URL, when `connect` last found none."""
+        """The error of each server, by URL, from the last call of `connect` in which all servers failed."""
         self._address = address
         self._process = process
         self._inbox = inbox
@@ -127,9 +135,11 @@ class ServerChooser:
     async def connect(self, lost: str | None) -> ServerLink:
         """Connect to the first server that reaches a leader or, if none does, to the first that accepts.
 
-        `lost` is the server of the previous connection, if any. It is then tried last, and no time is spent on surveys,
-        because other processes take over the streams of one that stays away. Raises ConnectionError if no server
-        accepts, and StreamClientError if retrying cannot succeed.
+        `lost` is the server of the previous connection, if this is a reconnect. That server is tried last. A reconnect
+        also skips the surveys to save time, because a process that stays away for long loses its streams to other
+        processes.
+
+        Raises ConnectionError if no server accepts, and StreamClientError if retrying cannot succeed.
         """
         links = [ServerLink(url) for url in sorted(self._address.servers, key=lambda url: url == lost)]
         needs_survey = lost is None and len(links) > 1
@@ -157,7 +167,11 @@ class ServerChooser:
         return chosen
 
     async def find_better(self, current: ServerLink) -> ServerLink | None:
-        """Connect to a server that reaches more leaders than `current`, or the same ones and is the first choice."""
+        """Connect to a better server than `current`, or return None if there is none.
+
+        A server is better if it reaches more leaders. The first server in the address, which is the preferred one, is
+        also better if it reaches the same leaders.
+        """
         servers, reached = self._address.servers, await self._survey(current)
         is_complete = len(reached) == len(self._address.partitions)
         links = [ServerLink(url) for url in (servers[:1] if is_complete else servers) if url != current.url]
@@ -170,7 +184,7 @@ class ServerChooser:
             offered = await self._survey(link)
             if link.url == servers[0] and offered:
                 return offered >= reached
-            # Both are asked again, because an election may have begun or ended between the two surveys.
+            # Survey both servers again. The difference may be due to an election between the first two surveys.
             return offered > reached and await self._survey(current) < await self._survey(link)
 
         return await _choose(links, is_better)
@@ -237,7 +251,7 @@ class ServerChooser:
             )
 
     def _explain_rejection(self, url: str, error: Exception) -> StreamClientError | None:
-        """Return the error for a failure to connect after which a retry of that server cannot succeed."""
+        """Return a StreamClientError if a failure to connect is permanent, or None if a retry may succeed."""
         if _is_login_refused(error):
             return StreamClientError(
                 f"{url} rejected this process: process {self._process!r} is not configured, or has another password; "
@@ -250,7 +264,7 @@ class ServerChooser:
         return None
 
     def _handle_error(self, link: ServerLink, error: Exception) -> None:
-        """Handle an error that nats-py reports. A denied subject is only in its text, like a refused login."""
+        """Handle an error that nats-py reports. A permission error can be recognized only by its text."""
         reason = reason_of(error)
         if isinstance(error, OSError):
             link.socket_error = error
@@ -258,9 +272,9 @@ class ServerChooser:
             # A server permits a reply only on the connection that received the request, and for a limited time.
             log.warning("reply rejected by the server", reason=reason)
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
-            pass  # a command's config may have a partition that the venue lacks, and that the command does not need
+            pass  # a survey may ask for a partition that is only in a command's config, and that is not needed
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # A config of release 1.4 permits no sample of a stream. The request fails, and the process can do without.
+            # A server config from release 1.4 does not permit sampling a stream. The process can work without samples.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
@@ -270,7 +284,7 @@ class ServerChooser:
 def _is_login_refused(error: Exception) -> bool:
     """Return whether the server refused the user or the password.
 
-    An `-ERR` of the NATS protocol has no code. Its texts are fixed by the protocol, and nats-py passes them on.
+    An `-ERR` of the NATS protocol has no code. Matching its text is safe, because the protocol fixes that text.
     """
     return "authorization violation" in reason_of(error).lower()
 
@@ -285,7 +299,10 @@ def _shows_leader(reply: bytes) -> bool:
 async def _choose(
     links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], accepts_any: bool = False
 ) -> ServerLink | None:
-    """Return the first link to pass a test, or with `accepts_any` one that is connected. Close all others."""
+    """Return the first link to pass a test, and close all others.
+
+    If none passes and `accepts_any` is set, return any link that has connected.
+    """
     try:
         chosen = await _find_first(links, passes)
         if chosen is None and accepts_any:
@@ -300,7 +317,10 @@ async def _choose(
 async def _find_first(
     links: Iterable[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]]
 ) -> ServerLink | None:
-    """Return the first link to pass a test. Each test starts when the one before has failed or used its head start."""
+    """Return the first link to pass a test.
+
+    The tests are staggered. Each starts when the previous test has failed, or has run for _HEAD_START_S.
+    """
     untested = list(links)
     tests: dict[asyncio.Future[bool], ServerLink] = {}
     try:
@@ -340,7 +360,7 @@ async def _discard(links: Iterable[ServerLink]) -> None:
 
 
 def collect_clients() -> None:
-    """Free discarded clients, which are reference cycles, in a process that has disabled the garbage collector."""
+    """Free discarded nats-py clients if this process has disabled the garbage collector. They have reference cycles."""
     # On another thread, the collector could finalize objects of the main event loop.
     if not gc.isenabled() and threading.current_thread() is threading.main_thread():
         gc.collect(0)

@@ -1,30 +1,31 @@
 """Decides whether a node's own NATS server is much slower than the others (decision 268). Sans-I/O.
 
-Raft replaces only a leader that is silent. A slow one stays, and every order waits for it. Each node therefore compares
-its own server with the others once per round, in two ways: how long a round trip from another server takes, and how
-long its disk takes to sync.
+Raft replaces a leader only if it is silent. A slow leader stays, and every order waits for it. Once per round, each
+node therefore compares its own server with the others on two measures: the round-trip time from another server, and the
+time that the disk takes to sync.
 
-A server becomes **slow** when even its best recent time is far above the bad times of a majority. Load makes some
-rounds slow, but distance and a queue that never empties make all of them slow. And since the measure is relative, no
-server is slow when all are equally far apart or equally busy. One good round does not end the finding.
-A slow server hands over its leaderships, and goes on as a follower.
+A server is **slow** if even its best recent time is far above the bad times of a majority of the servers. The best time
+is used because load makes only some rounds slow, whereas distance or a standing queue makes every round slow. The
+measure is relative, so no server is slow if all are equally far apart or equally busy. A single good round does not
+clear a slow server. A slow server hands over its leaderships, and continues as a follower.
 
-That is not enough if its link cannot carry the traffic. The leaders' heartbeats then wait in a growing queue, until the
-server calls an election, and it does so again and again. Such a link is **congested**, and `stall_policy.py` treats it
-like a stalled disk. Two findings must agree for that: the server's answers are overdue, and a test transfer over the
-link fails. A server that is only starting or busy has a link that passes, so it is left to catch up. The transfer does
-not need the server, so it also shows when a suspension can end, without the election that a trial would cost.
+A handover is not enough if the server's link cannot carry even a follower's traffic. The leaders' heartbeats then wait
+in a growing queue, so the server calls an election, again and again. Such a link is **congested**, and
+`stall_policy.py` suspends the server as for a stalled disk. A link counts as congested only if the server's answers are
+overdue and a test transfer over the link also fails. A server that is merely starting or busy answers late too, but its
+link passes the test, so it is left to catch up. The test works while the server is suspended. It thus shows when the
+suspension can end, without a trial resume, which would cost an election.
 
-A leader has the most traffic. So it is the first to look slow when all links are narrow, or when that of a follower is,
-and so would be its successor. A node therefore blames its own link only while one between two others passes
-a stricter test.
+A leader has the most traffic. So it is the first server to look slow even if the narrow link is a follower's, or if all
+links are narrow. Its successor would then look just as slow. A node therefore blames its own link only while a link
+between two other nodes passes a stricter test.
 
-A link has two ends, so a node looks at its server from two neighbours. If only one link is bad, both of its ends hand
-over, and neither is suspended: as followers, they do not need each other.
+A link has two ends, so a node measures its server from two neighbours. If only one link is bad, the servers at both of
+its ends hand over their leaderships. Neither is suspended, because two followers do not need to reach each other.
 
-Finally, the routes between the servers can be **jammed** although transfers pass, for example by a limit on each TCP
-connection. The server then answers its own node promptly, and both neighbours late. It is suspended too, but only a
-trial can show that this is over.
+Finally, the routes between the servers can be **jammed** although test transfers pass, for example by a rate limit on
+each TCP connection. The server then answers its own node promptly, but both neighbours late. It is suspended in this
+case too. Only a trial resume can show that the jam is over.
 """
 
 import math
@@ -34,25 +35,38 @@ from statistics import median_high
 
 _WINDOW_ROUNDS = 10
 _LATEST_ROUNDS = 3
-"""The good rounds in a row that show that a fault is over."""
+"""The number of consecutive good rounds after which a fault counts as over."""
 _OUTLIERS = 2
-"""The worst rounds of the other servers in the window, which do not count."""
+"""The number of the other servers' worst rounds in the window that are ignored as outliers."""
 _MARGIN_S, _FACTOR = 0.02, 3
-"""A slow server takes this much longer than this multiple of the others' time."""
+"""The threshold for slowness. A server is slow if its time exceeds `_MARGIN_S + _FACTOR * the majority's time`."""
 _NOISE_S = 0.25
-"""Load may explain this much of a median. A server that is further behind is slow despite some good rounds."""
+"""The part of a server's median time that may be due to load alone.
+
+If the median is still far too high after subtracting this, the server is slow even though it has had some good rounds.
+"""
 _JAMMED_ROUNDS, _JAM_WINDOW_ROUNDS = 6, 15
-"""Routes are jammed if they look so in this many recent rounds. A clean cut does so for fewer."""
+"""Routes count as jammed if they have looked jammed in _JAMMED_ROUNDS of the last _JAM_WINDOW_ROUNDS rounds.
+
+A link that is cut completely also looks jammed at first, but for fewer rounds.
+"""
 _OVERDUE_ROUNDS = 3
-"""The rounds of the window in which a server behind a congested link has not answered in time."""
+"""The number of rounds in the window in which a server must be overdue before its link can count as congested."""
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
-"""The results in a row with which a congestion begins and ends."""
+"""The consecutive failed test transfers that mark a link as congested, and the consecutive passes that clear it."""
 _CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
-"""The others also pass when a fault of the whole network has just ended. At most one per round, these outlast that."""
+"""The consecutive test transfers that two other nodes must pass before this node's slow round trips count.
+
+After a fault of the whole network, the other nodes pass at once, while this server still looks slow for _LATEST_ROUNDS.
+There is at most one transfer per round, so this many transfers outlast that period.
+"""
 
 
 def find_majority_time(others_s: Collection[float]) -> float:
-    """Return the seconds within which enough of the other servers are done to be a majority of all servers."""
+    """Return the time that a majority of all servers achieves without the node's own, or infinity if there is none.
+
+    For example, with five servers, this is the third-fastest of the four times in `others_s`.
+    """
     majority = (len(others_s) + 1) // 2 + 1
     return sorted(others_s)[majority - 1] if majority <= len(others_s) else math.inf
 
@@ -62,7 +76,10 @@ def _is_far_above(own_s: float, majority_s: float) -> bool:
 
 
 class Comparison:
-    """The recent times of one operation, in seconds. A time is infinite if it is overdue or unknown."""
+    """Compares the node's own server with the majority, by their recent times for one operation, such as a sync.
+
+    Times are in seconds. A time is infinite if it is overdue or unknown.
+    """
 
     def __init__(self) -> None:
         self.is_slow = False
@@ -76,7 +93,8 @@ class Comparison:
         if self.is_slow:
             self.is_slow = _is_far_above(min(self.own_s, self._worst_of_latest_s), self.majority_s)
         else:
-            # Ten rounds of 60 ms prove a delay of 60 ms. Eight of 500 ms and two good ones prove 250 ms.
+            # Find the delay that load cannot explain: the best time, or the median minus _NOISE_S if that is higher.
+            # Ten rounds of 60 ms give 60 ms. Two good rounds and then eight of 500 ms give 250 ms.
             certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
@@ -87,16 +105,19 @@ class Comparison:
 
     @property
     def majority_s(self) -> float:
-        """The median time of a majority."""
+        """The median over the recent rounds of the majority's time (see `find_majority_time`)."""
         return median_high(self._majority)
 
     @property
     def is_in_time(self) -> bool:
-        """Whether the node's own server has been overdue in none of the latest rounds."""
+        """Whether the node's own server has answered in time in each of the last _LATEST_ROUNDS rounds."""
         return math.isfinite(self._worst_of_latest_s)
 
     def count_overdue(self) -> int:
-        """Return the rounds in which the node's own server was overdue and a majority was not, unless that is over."""
+        """Count the recent rounds in which the node's own server was overdue, but a majority was in time.
+
+        Return 0 once the server answers in time again.
+        """
         if self.is_in_time:
             return 0
         rounds = zip(self._own, self._majority, strict=True)
@@ -121,11 +142,11 @@ class LinkPolicy:
         self.has_failed = False
         """Whether the latest transfer over this link has failed."""
         self._passed = self._failed_alone = self._others_passed = 0
-        """The latest transfers in a row with each outcome."""
+        """Streaks of test transfers: this link passed; it failed while the others' link passed; the others' passed."""
 
     @property
     def needs_transfers(self) -> bool:
-        """Whether the link is in doubt. Otherwise it is spared that traffic."""
+        """Whether the link is suspect, and so must be tested. A healthy link is spared the test traffic."""
         return self.is_congested or self.awaits_confirmation or self.round_trips.count_overdue() > 0
 
     @property
@@ -145,12 +166,15 @@ class LinkPolicy:
 
     @property
     def has_slow_round_trips(self) -> bool:
-        """Whether the round trips are slow, and would not be for another leader."""
+        """Whether the round trips are slow, and test transfers have confirmed that the other nodes' link is better."""
         return self.round_trips.is_slow and self._others_passed >= _CONFIRMING_TRANSFERS
 
     @property
     def should_hand_over(self) -> bool:
-        """Whether the server should not lead. The first failed transfer counts, because the queue is still growing."""
+        """Whether the server should give up its leaderships.
+
+        One failed transfer is enough if the server is also overdue, because the link's queue grows while it leads.
+        """
         return self.has_slow_round_trips or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 
     def observe_round_trips(self, own_s: float, others_s: Collection[float]) -> None:
@@ -167,7 +191,7 @@ class LinkPolicy:
         self._judge()
 
     def forget_transfers(self) -> None:
-        """Let the next doubt begin with a new test of this link."""
+        """Forget this link's test results, so that it is tested afresh when it next becomes suspect."""
         self.has_failed, self._passed = False, 0
 
     def _judge(self) -> None:
@@ -192,12 +216,12 @@ class NetworkPolicy:
 
     @property
     def needs_transfers(self) -> bool:
-        """Whether any link is in doubt."""
+        """Whether any link is suspect, and so must be tested."""
         return any(link.needs_transfers for link in self._links)
 
     @property
     def should_hand_over(self) -> bool:
-        """Whether the server should not lead."""
+        """Whether the server should give up its leaderships, because of any of its links."""
         return any(link.should_hand_over for link in self._links)
 
     @property
@@ -206,7 +230,11 @@ class NetworkPolicy:
         return sum(self._jammed) >= _JAMMED_ROUNDS
 
     def observe_round(self, is_only_delayed: bool) -> None:
-        """Record whether the server answers its own node in time, and a neighbour at all."""
+        """Update the verdicts at the end of a round.
+
+        `is_only_delayed` means that the server answers its own node promptly, and still answers a neighbour, however
+        late.
+        """
         links = self._links
         self._jammed.append(is_only_delayed and all(link.is_overdue_alone for link in links))
         if any(link.is_cleared for link in links) or not any(link.is_congested for link in links):

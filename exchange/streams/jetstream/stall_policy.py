@@ -1,18 +1,20 @@
 """Decides when a node suspends its own NATS server because the server's disk has stalled (decision 226). Sans-I/O.
 
-A leader whose disk has stalled can go on sending heartbeats while it stores nothing, so the others never replace it.
-Once it is suspended, they elect another leader, as after any other loss of a server.
+A leader whose disk has stalled can go on sending heartbeats while it stores nothing, so the other servers never replace
+it. Once it is suspended, they elect another leader, as after any other loss of a server.
 
-Each node syncs a small file beside its server's store once per round, and decides only about its own server. It
-suspends that server if a sync has not returned for several rounds, and the other servers are a quorum without it. A
-server counts for that quorum only if its node says that its latest syncs were prompt. So two stalled nodes never count
-on each other, and disks that are all slow suspend nobody.
+Once per round, each node syncs a small file beside its server's store. A sync is *prompt* if it returns within that
+round. A node decides only about its own server. It suspends the server if a sync has not returned for several rounds,
+and the other servers form a quorum without it. Another server counts towards that quorum only if its node reports that
+its latest syncs were prompt. So two stalled nodes never rely on each other, and if all disks are slow, no server is
+suspended.
 
-Suspending and resuming can each cost an election. A server is therefore resumed only after its disk has been prompt
-for a while, and that time doubles if the disk stalls again soon. It is resumed sooner if the others need it.
+Suspending and resuming can each cost an election. A server is therefore resumed only after its syncs have been prompt
+for a *hold time*. The hold time doubles if the disk stalls again soon. The server is resumed sooner if the other
+servers need it for a quorum.
 
-A congested link or jammed routes, as `slow_policy.py` finds them, count as a stall. No round is prompt meanwhile.
-The time for which a repaired link must work can grow to a day. A single slow sync does not start that time again.
+A congested link or jammed routes (see `slow_policy.py`) are handled like a stalled disk, and no round counts as prompt
+while they last. For these faults, the hold time can grow to a day. A single slow sync does not restart it.
 
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
@@ -23,15 +25,21 @@ ROUND_S = 1.0
 _STALLED_ROUNDS = 4
 """The rounds that one sync must take for the disk to count as stalled."""
 _SOUND_ROUNDS = 3
-"""The prompt syncs in a row after which the disk counts as sound."""
+"""The consecutive prompt syncs after which the disk counts as healthy."""
 _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
-"""The prompt rounds in a row after which a suspended server is resumed."""
+"""The first and the longest hold time: the consecutive prompt rounds after which a suspended server is resumed."""
 _LONGEST_LINK_HOLD_ROUNDS = 86_400
-"""A network can pass every test and still be too slow for the server. Each such trial pauses trading."""
+"""The longest hold time after a network fault, which is one day.
+
+A network can pass every test and still be too slow for the server. Each resume that then fails pauses trading.
+"""
 _FORGET_ROUNDS = 600
-"""After this many prompt rounds in a row, the next stall counts as the first."""
+"""The consecutive prompt rounds after which the hold time is reset, so that the next stall counts as the first."""
 _NEEDED_ROUNDS = 10
-"""The rounds without a quorum of other servers after which a suspended one is resumed. An election takes fewer."""
+"""The rounds for which the other servers must lack a quorum before the suspended server is resumed to help them.
+
+It is longer than an election takes, so that an election alone does not cause a resume.
+"""
 
 
 def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iterable[str]) -> bool:
@@ -45,27 +53,27 @@ def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iter
 
 
 class StallPolicy:
-    """Call `observe` once per round, and then `decide` if `needs_decision`."""
+    """Decides whether to suspend the server. Call `observe` in each round, and then `decide` if `needs_decision`."""
 
     def __init__(self) -> None:
         self.is_stalled = False
-        """Whether the disk has stalled, and has not been sound since."""
+        """Whether the disk has stalled, and has not yet recovered for _SOUND_ROUNDS."""
         self.suspends = False
         """Whether the server should be suspended now."""
         self.blames_link = False
-        """Whether the latest fault is that of the link, and not of the disk."""
+        """Whether the latest fault was in the network, rather than in the disk."""
         self._is_congested = False
         self._waited_rounds = self._prompt_rounds = self._needed_rounds = 0
         self._hold_rounds = self._prompt_syncs = self._uncongested_rounds = 0
 
     @property
     def is_sound(self) -> bool:
-        """Whether other nodes may count on this node's disk and server."""
+        """Whether this node's disk and server are healthy, so that other nodes may count it towards a quorum."""
         return self._prompt_rounds >= _SOUND_ROUNDS and not self.suspends
 
     @property
     def needs_decision(self) -> bool:
-        """Whether the state of the other servers matters in this round."""
+        """Whether `decide` must be called in this round, because there is a fault or the server is suspended."""
         return self.suspends or self._is_congested or self._waited_rounds >= _STALLED_ROUNDS
 
     @property
@@ -90,9 +98,10 @@ class StallPolicy:
             self._hold_rounds = 0
 
     def decide(self, has_quorum_without: bool | None) -> None:
-        """Update `suspends`, given whether the other servers are a quorum without this one.
+        """Update `suspends`, given whether the other servers form a quorum without this one.
 
-        That is None if the node reaches none of them. Its server would then be of no use to them.
+        `has_quorum_without` is None if this node reaches no other server. A resume would then not help them, so the
+        round does not count towards _NEEDED_ROUNDS.
         """
         if has_quorum_without is not None:
             self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1

@@ -1,9 +1,10 @@
 """Checks the NATS servers' stores for lost messages and for a full disk.
 
-A server verifies a message's checksum only when it reads it, and then skips a damaged message without an error. The
-scrubber therefore reads the logs continuously. Each read goes to a random server.
+A server verifies a message's checksum only when it reads the message, and then skips a damaged one without an error. To
+find such damage, the *scrubber* reads the logs continuously. Each read goes to a random server.
 
-A server that cannot write disables JetStream, and enables it again only when it restarts or reloads its config.
+A server that cannot write to its disk disables JetStream until it restarts or reloads its config. The `StoreWatcher`
+makes it reload once the disk has room again.
 """
 
 import asyncio
@@ -29,19 +30,23 @@ from exchange.telemetry.status import LogDamage, StoreStatus
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024
-"""The least that a read counts for against the rate."""
+"""The minimum number of bytes that one read counts against the scrubber's rate limit."""
 _REST_S = 5.0
 """The least time between the starts of two passes over one log."""
 _CYCLE_S, _PAUSE_S = 30.0, 12.0
-"""All indexers pause at the start of each cycle. A server rereads a file only after 10 s without a read from it."""
+"""The length of a scrubbing cycle, and of the pause at its start. All indexers pause at the same time.
+
+A server caches a file until it has not been read for 10 s. The pause lets that cache expire, so that the server reads
+the disk again.
+"""
 _REVIEW_S = 2.0
-"""The interval at which findings are checked again. A finding is reported only once that has confirmed it."""
+"""The interval at which findings are checked again. A finding is reported only after a second check confirms it."""
 _IDLE_S, _TIMEOUT_S = 0.5, 1.0
 RESUME_BYTES = 8 * 1024 * 1024
-"""The free space at which a stopped store is resumed."""
+"""The free disk space at which a server that has disabled JetStream is told to enable it again."""
 _POLL_S = 1.0
 _RELOAD_S = 5.0
-"""The time that a reload may take, and the pause after it."""
+"""The timeout of a request to reload a server's config, and the pause after that request."""
 log = logger()
 
 
@@ -60,24 +65,25 @@ class _ScrubbedLog:
         self._connection = connection
         self._tailer = tailer
         self._checked = self._last = 0
-        """The sequence numbers up to which the current pass has read, and at which it ends."""
+        """The last sequence number that the current pass has checked, and the one at which the pass ends."""
         self._next_pass_at: MonotonicSeconds = 0.0
         self._findings: dict[str | None, _Finding] = {}
-        """At most one per server, and under None a message that no server has."""
+        """At most one finding per server, by server name. The key None is for a message that no server has."""
 
     def list_damage(self) -> list[LogDamage]:
         partition = self._tailer.log.partition
         return [LogDamage(partition, server, it.sequence) for server, it in self._findings.items() if it.is_confirmed]
 
     async def read_batch(self, now: MonotonicSeconds) -> int:
-        """Check the next batch, if one is due. Return the number of bytes that it counts for."""
+        """Check the next batch, if one is due. Return the number of bytes to count against the rate limit."""
         if self._tailer.is_paused or (self._checked >= self._last and now < self._next_pass_at):
             return 0
         reader = self._tailer.log
-        floor = reader.floor.fold  # `_examine` fetches a newer one before it reports a message as missing
+        floor = reader.floor.fold  # may be stale; `_examine` fetches the floor again before it reports a loss
         if self._checked >= self._last:
             last = self._tailer.fold.sequence
-            # The first pass starts anywhere. Otherwise frequent restarts would leave the end of a long log unread.
+            # The first pass starts at a random message. Otherwise, an indexer that restarts often would never reach the
+            # end of a long log.
             self._checked = 0 if self._last else random.randint(min(floor.sequence, last), last)
             self._last, self._next_pass_at = last, now + _REST_S
         first = _find_next_kept(floor, self._checked)
@@ -100,7 +106,7 @@ class _ScrubbedLog:
         info, damaged = self._tailer.info, {damage.server for damage in self.list_damage()}
         if info is None or info.leader not in damaged - {None}:
             return
-        # A server that catches up copies the leader's log, including its holes.
+        # A damaged server must not lead, because a follower that catches up would copy the holes in its log.
         if intact := sorted(info.list_current() - self._findings.keys()):
             await hand_over_leadership(self._connection, self._tailer.log.partition, intact[0])
 
@@ -162,7 +168,10 @@ class NatsScrubber:
 
 
 def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
-    """Return the first message after `sequence` that is either permanent or not below the floor."""
+    """Return the sequence number of the first message after `sequence` that retention keeps.
+
+    Below the floor, only the messages of permanent streams count.
+    """
     if sequence + 1 >= floor.sequence:
         return sequence + 1
     index = bisect_right(floor.placements, sequence, key=lambda placement: placement.sequence)
@@ -220,9 +229,10 @@ async def is_server_storing(connection: Connection, server: str, timeout_s: floa
 
 
 async def list_led_logs(connection: Connection, server: str, timeout_s: float) -> set[str]:
-    """Return the names of the logs that a server leads, or none if it does not answer.
+    """Return the names of the logs that a server leads, or an empty set if it does not answer.
 
-    A slow server answers this long before a request for a log's info, which waits behind those of every process.
+    This asks for the server's monitoring report, which even a slow server returns quickly. A request for a log's info
+    would be queued behind the same requests from all other processes.
     """
     report = await _fetch_report(connection, server, timeout_s, accounts=True, streams=True)
     accounts = [] if report is None else report.data.account_details

@@ -1,7 +1,8 @@
 """Reads one stream of a partition by stream position, without the messages of the other streams.
 
-Near the end of the log, a server selects the stream's messages in batches. Further back, such a request would make it
-scan the log. There, the index tells which parts of the log have records of the stream, and only those are read.
+Near the end of the log, the reader asks a server for batches that are filtered by the stream's subject. Further back, a
+filtered batch would make the server scan the log (see `log_reader.py`). There, the reader uses the index entries to
+find the parts of the log in which the stream grows, and reads only those parts.
 """
 
 import copy
@@ -27,18 +28,19 @@ from exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16
-"""A cached cursor is used if it is at most this far before the wanted record. Otherwise the index is searched.
+"""The most records by which a cached cursor may precede the wanted record. Beyond that, the index is searched instead.
 
-The second limit applies far from the end of the log, where each record may cost a search of its own.
+The second limit applies far from the end of the log, where reading past each record may cost a search of its own.
 """
 _MIN_MESSAGES = 32
-"""The least batch size, because the wanted record may be many messages after the cursor."""
+"""The minimum size of a batch, in messages. The wanted record may be many messages after the cursor."""
 
 
 class _Span(NamedTuple):
-    """A stream's messages after `start`, of which those up to the stream position `wanted_end` are wanted.
+    """The part of a stream to read next: from the cursor `start` up to the stream position `wanted_end`.
 
-    `ahead` is a later point with more records, or None if the end of the log is within reach.
+    `ahead` is a later cursor at which the stream is known to have more records, so it bounds a server's search. It is
+    None if the end of the log is near enough to be that bound.
     """
 
     stream: str
@@ -57,7 +59,10 @@ class StreamReader:
     async def read(
         self, fold: PartitionFold, stream: str, first: StreamPosition, max_records: int | None
     ) -> list[bytes]:
-        """Return a batch of payloads from `first`, which `fold` must have. Raises ConnectionError or LogError."""
+        """Return a batch of a stream's payloads, starting at `first`. Raises ConnectionError or LogError.
+
+        `fold` must already include the record at `first`.
+        """
         if payloads := await read_excerpted(self._log, fold, stream, first):
             return payloads[:max_records]
         cursor = self._find_cached(fold, stream, first) or await self.find_cursor(stream, first)
@@ -67,10 +72,11 @@ class StreamReader:
             (sequence, state), ahead = await self._approach(fold, stream, StreamCursor(sequence, state), first)
             span = _Span(stream, StreamCursor(sequence, state), ahead, first + (max_records or BATCH_MESSAGES))
             entries = await self._fetch_retained(span, is_merging=is_merging)
-            if entries is not None:  # a damaged server may have skipped the claim that fences a writer
+            if entries is not None:  # discard fenced appends, in case a damaged server skipped the fencing claim
                 entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
-                # A damaged server may have skipped a message. A gap also remains where an election has lost one.
+                # A damaged server may have skipped a message, so read again and merge all servers' copies. The gap may
+                # also be harmless, because a leader election can lose a message that is then resent.
                 self._cursors.pop(stream, None)
                 entries, is_merging = None, True
             if entries is None:
@@ -104,7 +110,7 @@ class StreamReader:
     async def _approach(
         self, fold: PartitionFold, stream: str, cursor: StreamCursor, first: StreamPosition
     ) -> tuple[StreamCursor, StreamCursor | None]:
-        """Skip from `cursor` to a span that has the record `first`, and return that span's `start` and `ahead`."""
+        """Skip from `cursor` to the part of the log with the record `first`. Return `start` and `ahead` of a _Span."""
         while not self._is_near_end(fold, cursor):
             later = await self._log.find_next_fold(cursor.sequence + self._log.reach // 2)
             ahead = cursor_in(later if later is not None and later.sequence > cursor.sequence else fold, stream)
@@ -118,8 +124,9 @@ class StreamReader:
     async def _fetch_retained(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
-        A filtered read cannot reveal missing messages, so the floor is checked after it. Finding no entry is an error
-        only if `is_merging`.
+        A read by subject does not show whether messages are missing, so the floor is checked after the read. If no
+        entry is found, the result is an empty list. With `is_merging`, all servers have been asked, so
+        NothingFoundError is raised instead.
         """
         stream, sequence = span.stream, span.start.sequence
         try:
@@ -135,10 +142,12 @@ class StreamReader:
         return None if await self._is_below_floor(stream, sequence) else entries
 
     async def _fetch(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry]:
-        """Return the first entries of a span. Any of other streams have no attempt.
+        """Return the first entries of a span. Entries of other streams are returned with `attempt` set to None.
 
-        Near the log's end, a server selects the stream's messages. Further back, batches have all streams' messages, so
-        a sparse stream is read one message at a time. `is_merging` asks for what a damaged server may have skipped.
+        Near the log's end, a server filters a batch by the stream's subject. Further back, only unfiltered batches are
+        cheap. They suit a stream that has a large share of the messages. A sparse stream is read one message at a time.
+
+        With `is_merging`, the read also gets any message that a damaged server has skipped from the other servers.
         """
         log, (sequence, state), ahead = self._log, span.start, span.ahead
         count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, span.wanted_end - state.end))
@@ -156,7 +165,7 @@ class StreamReader:
         return [it if it.attempt and it.attempt.stream == span.stream else replace(it, attempt=None) for it in entries]
 
     async def _fetch_singly(self, span: _Span, ahead: StreamCursor) -> list[NatsLogEntry]:
-        """Ask for one message after the other, and stop before a server would have to search beyond `ahead`."""
+        """Fetch the stream's messages one at a time. Stop before a server would have to search beyond `ahead`."""
         sequence, state = span.start.sequence, copy.copy(span.start.state)
         entries, size, end = [], 0, min(span.wanted_end, ahead.state.end)
         while state.end < end and sequence < ahead.sequence and size < BATCH_BYTES:
@@ -178,7 +187,8 @@ class StreamReader:
 
         The search ignores the index entries up to the sequence number `after`.
         """
-        # Most reads are for a stream's last records, however long ago it has fallen silent.
+        # Search backwards from the stream's last message, not from the log's end. Most reads are for a stream's last
+        # records, even if the stream has been idle for a long time.
         last = await self._log.find_last(self._log.subject_of(stream))
         try:
             return cursor_in(await self._log.find_fold(lambda fold: fold.end_of(stream) <= first, after, last), stream)
@@ -198,7 +208,7 @@ class StreamReader:
 
 
 def _has_gap(state: StreamFold, entries: list[NatsLogEntry]) -> bool:
-    """Return whether any entry builds on records or on a claim that neither `state` nor the entries before it have."""
+    """Return whether a message is missing, because an append needs earlier records or a claim that was not seen."""
     state = copy.copy(state)
     for attempt in (entry.attempt for entry in entries if entry.attempt is not None):
         if isinstance(attempt, Append) and (attempt.fencing_token, attempt.first) > (state.fencing_token, state.end):

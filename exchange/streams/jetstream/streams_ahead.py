@@ -1,12 +1,12 @@
 """Folds single streams ahead of their partition, without the messages of the other streams. Sans-I/O.
 
-The state of a stream depends only on the messages on its own subject, and a republished message names the previous one
-on that subject. If that predecessor has been applied, nothing is missing, and the message can be applied at once. The
-stream is then *ahead* of the partition's fold. Its new records have no partition positions, because those count the
-records of all streams.
+The state of a stream depends only on the messages on its own subject. Each republished message names its predecessor on
+that subject. If that predecessor has been applied, nothing is missing, and the message can be applied at once. The
+stream is then *ahead* of the partition's fold. Its new records have no partition positions yet, because a partition
+position counts the records of all streams.
 
-Any other message is left to the partition's fold. So this is only a short cut: it finds the same records and owners as
-that fold will (decision 270).
+Any other message is left to the partition's fold. So this module is only a fast path: it finds the same records and
+owners as the fold will find later (decision 270).
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,12 +20,12 @@ from exchange.streams.venue_time import VenueClock
 
 
 class StreamsAhead:
-    """The streams that are ahead of a partition's fold. Each method takes that fold in its current state."""
+    """The streams that are ahead of a partition's fold. The caller passes the current fold to each method."""
 
     def __init__(self) -> None:
         self._cursors: dict[str, StreamCursor] = {}
         self._sequence = 0
-        """The latest message that has been applied here. `_clock` is as of that message."""
+        """The sequence number of the latest message that was applied ahead. `_clock` is the clock after it."""
         self._clock = VenueClock()
 
     def cursor_of(self, fold: PartitionFold, stream: str) -> StreamCursor:
@@ -34,7 +34,7 @@ class StreamsAhead:
         return cursor if cursor is not None and cursor.sequence > fold.sequence else cursor_in(fold, stream)
 
     def has_applied(self, entry: NatsLogEntry) -> bool:
-        """Return whether an entry, which the fold has only now reached, has already been applied to its stream."""
+        """Return whether an entry that the fold has just reached was already applied to its stream alone."""
         cursor = None if entry.attempt is None else self._cursors.get(entry.attempt.stream)
         return cursor is not None and cursor.sequence >= entry.sequence
 
@@ -45,16 +45,18 @@ class StreamsAhead:
     def try_apply(
         self, fold: PartitionFold, stream: str, entry: NatsLogEntry, predecessor: int
     ) -> Sequence[ReadRun] | None:
-        """Apply a new entry of a stream, and return the records that it appends, or None to leave it to the fold.
+        """Apply a new entry to its stream, and return the appended records. Return None to leave it to the fold.
 
-        `predecessor` is the sequence number of the previous message on the stream's subject. It is 0 for a new stream,
-        but also if retention has removed messages that this process has never seen.
+        `predecessor` is the sequence number of the previous message on the stream's subject, or 0 if there is none. A 0
+        is left to the fold. It may mean a new stream, but also that retention has removed messages that this process
+        has never seen.
         """
         known, state = self.cursor_of(fold, stream)
         latest, clock = self.find_latest(fold)
         clock = VenueClock(clock.time, clock.reading)
         clock.advance(entry.time)
-        # While venue time differs from the leader's clock, it depends on the messages of other streams.
+        # If venue time differs from the leader's clock, only the fold can compute it, because it then depends on the
+        # timestamps of all streams' messages.
         if not 0 < predecessor <= known or not clock.agrees:
             return None
         if known == fold.sequence:

@@ -1,6 +1,7 @@
 """The NATS subjects and JetStream stream names of a venue, and the permissions that a process has on them.
 
-The server enforces writes per stream, but reads only per partition, because any reader may have to fold it all.
+The server checks write permissions per stream. It checks read permissions only per partition, because any reader may
+have to fold the whole partition.
 """
 
 import re
@@ -11,9 +12,9 @@ from fnmatch import fnmatchcase
 from exchange.streams.access import Access
 
 PERMANENT_STREAMS = frozenset({"operator", "refdata", "_time"})
-"""The streams that processes read from position 0 at every start."""
+"""The streams that retention never removes, because processes read them from position 0 at every start."""
 PERMANENT_PREFIX = "emergency/"
-"""The prefix of the other streams that retention keeps: those of kill switches and halts."""
+"""The name prefix of the streams for kill switches and halts. These streams are permanent too."""
 
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _STREAM_API = "$JS.API.STREAM"
@@ -26,7 +27,7 @@ def is_permanent_stream(stream: str) -> bool:
 
 
 def _name_group(stream: str) -> str:
-    """Return the subject token that lets retention purge all other streams at once."""
+    """Return the subject token that sets permanent streams apart, so that one filter can purge all the others."""
     return "permanent" if is_permanent_stream(stream) else "data"
 
 
@@ -79,7 +80,7 @@ class Subjects:
         return self.log(partition, "index")
 
     def floor(self, partition: str) -> str:
-        """Return the subject of the messages that record what retention removes from a partition's log."""
+        """Return the subject of a partition's floors, which say up to where retention removes the log."""
         return self.log(partition, "floor")
 
     def owner(self, process: str, instance: str) -> str:
@@ -129,14 +130,18 @@ def subject_permissions(
 ) -> SubjectPermissions:
     """Return the permissions that `process` needs for its rows of `access`.
 
-    With `indexes` it may also create, index and purge those partitions' logs, move their leaders and resume the
-    servers' stores. With `reads_status` it may request the status of any node's processes, and with `serves_status`
-    answer such requests. It may send requests with `ledger_methods` to any ledger service, and with `serves_ledger`
-    answer those sent to `process`.
+    The keyword arguments grant further permissions:
+
+    - `indexes`: to create, index and purge these partitions' logs, move their leaders, and resume a server's store.
+    - `reads_status`: to request the status of any node's processes.
+    - `serves_status`: to answer status requests.
+    - `ledger_methods`: to send requests with these HTTP methods to any ledger service.
+    - `serves_ledger`: to answer the ledger requests that are sent to `process`.
     """
     subjects = Subjects(venue)
     status = subjects.status("*")
-    # A server sends trace events only to a subject on which the requester may publish.
+    # A process may publish to its own inbox, because a server sends trace events only to a subject on which the
+    # requester may publish.
     publish = {f"{subjects.root}.owner.>", f"{subjects.inbox(process)}.>"}
     subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
     for row in access:
@@ -164,7 +169,7 @@ def subject_permissions(
 def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> SubjectPermissions:
     """Return the permissions that `ordinal restore` and `ordinal move` need to create and fill the logs.
 
-    A move also reads its copy back, and deletes it if retention has overtaken it.
+    A move also reads the new logs back. It deletes them if the source's retention has removed records not yet copied.
     """
     subjects = Subjects(venue)
     publish = {"$JS.API.INFO", f"{subjects.inbox(user)}.>"}
@@ -178,7 +183,7 @@ def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> Sub
 def _match_subjects(subjects: Subjects, partition: str, pattern: str) -> list[str]:
     """Return the subjects of the streams that match an access pattern.
 
-    A final `*` stands for the rest of the name, and any other for one part of it.
+    A `*` at the end of the pattern matches the rest of a stream's name. Any other `*` matches one part between slashes.
     """
     if "*" not in pattern:
         return [subjects.stream(partition, pattern)]

@@ -1,4 +1,4 @@
-"""Delivers a partition's records to one subscriber: first its backlog from the log, then what the tailer applies."""
+"""Delivers a partition's records to one subscriber: first a backlog from the log, then the tailer's new records."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -19,9 +19,10 @@ from exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
 from exchange.streams.jetstream.filtered_tailer import FilteredTailer
 
 _PENDING_BYTES = 4 * 1024 * 1024
-"""The limit on the messages that wait for delivery, each counted with ENTRY_BYTES.
+"""The size limit of the messages that are queued for delivery. Each message also counts ENTRY_BYTES of overhead.
 
-At the limit, a delivery interval ends early, and a subscription with a backlog reads these messages from the log too.
+A full queue is delivered without waiting for the end of the delivery interval. If the backlog is still being read, the
+queue is discarded instead, and its messages are read from the log as part of the backlog.
 """
 
 
@@ -41,7 +42,7 @@ class JetStreamSubscription:
         self.end = End(first or 0)
         self.is_confirmed = False
         self.followed = () if streams is None or detail is Detail.LEVEL else streams
-        """The streams that it needs. If there are none, it needs the whole log."""
+        """The streams that the tailer must follow for this subscription. It is empty if the whole log is needed."""
         self._detail = detail
         self._tailer = tailer
         self._handler = handler
@@ -55,13 +56,14 @@ class JetStreamSubscription:
         self._pending: list[ReadRun] = []
         self._pending_bytes = 0
         self._pending_from = 0, End(0)
-        """The sequence number and the partition's end that the pending runs follow."""
+        """The log's sequence number and the partition's end at which the backlog ends, and `_pending` begins."""
         self._is_due = asyncio.Event()
 
     def needs_positions(self, stream: str) -> bool:
-        """Return whether only the partition's fold may apply a stream's messages.
+        """Return whether this subscription needs partition positions for a stream's new records.
 
-        That is also so while the backlog is read, because its end is known only as a partition position.
+        Even a subscriber that wants only payloads needs them during the backlog, because the boundary between the
+        backlog and the new records is a partition position.
         """
         return (self._has_backlog or self._detail is not Detail.PAYLOADS) and stream in self.followed
 

@@ -1,7 +1,8 @@
-"""Which indexers read a partition, and what the others know about it (decision 270). Sans-I/O.
+"""Assigns partitions to indexers, and merges the summaries that indexers send each other (decision 270). Sans-I/O.
 
-A partition's assigned indexers always read it, and send a summary to the others in each round. Another indexer reads
-it too, unless it has a recent summary. So a lost summary or a lost node can only cause more reading, never less.
+A partition's assigned indexers always read it. In each round, twice a second, they send a summary of it to the other
+indexers. An indexer that has no recent summary of a partition reads that partition itself. So a lost summary or a lost
+node can only cause extra reading, and never leaves a partition unread.
 """
 
 from collections import Counter, deque
@@ -13,20 +14,26 @@ import msgspec
 from exchange.telemetry.status import PartitionStatus
 
 ASSIGNED_INDEXERS = 3
-"""With three, the loss of a node or two adds no work elsewhere, and a cluster of three nodes needs no summaries."""
+"""The number of indexers to which each partition is assigned.
+
+With three, the loss of one or two nodes adds no work elsewhere, and a cluster of three nodes needs no summaries.
+"""
 ROUND_S = 0.5
 RECENT_ROUNDS = 6
-"""The age up to which a summary is recent. It is normally two rounds: one at its sender, and one at its receiver."""
+"""The age, in rounds, up to which a summary counts as recent.
+
+A summary is normally up to two rounds old: one round passes at its sender, and one at its receiver.
+"""
 
 Counts = dict[str, dict[str, int]]
-"""Records by stream or group of streams, and by replica tag."""
+"""Record counts, first by stream or group of streams, and then by replica tag."""
 
 
 class Summary(msgspec.Struct, frozen=True):
     """What an indexer has found in a partition, up to the message `sequence`.
 
-    `series` changes whenever its counts have missed records, as after a restart. `differences` has the first position
-    at which replicas differed, by stream.
+    `series` identifies an unbroken run of counting. It changes when the counts `appended` and `absorbed` have missed
+    records, as after a restart. `differences` has the first position at which replicas differed, by stream.
     """
 
     indexer: str
@@ -48,7 +55,7 @@ def assign_indexers(partitions: Iterable[str], indexers: Iterable[str]) -> dict[
 
 
 class _SeriesStart(NamedTuple):
-    """An indexer's first counts in a series, and the merged total at that time."""
+    """A baseline: an indexer's counts in its first summary of a series, and the merged total at that moment."""
 
     series: str
     counts: Counter[tuple[str, str]]
@@ -56,12 +63,16 @@ class _SeriesStart(NamedTuple):
 
 
 class _MergedCounts:
-    """Counts that grow with those of several indexers, each of which began to count at another time."""
+    """Merges the record counts of several indexers into totals that never decrease.
+
+    Each indexer began to count at a different time, so only the growth of its counts is used. For example, suppose that
+    the total is 500 when an indexer first reports 20. When that indexer reports 30, the total becomes at least 510.
+    """
 
     def __init__(self, initial: Counts) -> None:
         self._total = _flatten(initial)
         self._starts: dict[str, _SeriesStart] = {}
-        """By indexer."""
+        """The baseline of each indexer, by name."""
 
     def follow(self, summary: Summary, counts: Counts) -> None:
         latest, start = _flatten(counts), self._starts.get(summary.indexer)
@@ -82,14 +93,14 @@ def _flatten(counts: Counts) -> Counter[tuple[str, str]]:
 
 
 class SummaryMerger:
-    """Merges the summaries of one partition, starting with the indexer's `own`, so that no figure ever goes back."""
+    """Merges the summaries of one partition, starting with the indexer's `own`. No merged figure ever decreases."""
 
     def __init__(self, own: Summary) -> None:
         self._own_name = own.indexer
         self._latest = own
         self._appended, self._absorbed = _MergedCounts(own.appended), _MergedCounts(own.absorbed)
         self._differences: dict[str, dict[str, int]] = {}
-        """By indexer. Those of a lost indexer stay until it returns without them."""
+        """The replica differences that each indexer last reported. They are kept even if that indexer goes silent."""
         self._log_ends = deque([own.sequence], maxlen=RECENT_ROUNDS)
         self._received = deque([-1], maxlen=RECENT_ROUNDS)
         """For each recent round: the highest sequence number in another indexer's summary, or -1."""
@@ -97,11 +108,11 @@ class SummaryMerger:
 
     @property
     def is_read_elsewhere(self) -> bool:
-        """Whether a summary of the recent rounds covers every message that the log had before them."""
+        """Whether another indexer keeps up: its summary has reached the end that the log had RECENT_ROUNDS ago."""
         return max(self._received) >= self._log_ends[0]
 
     def start_round(self, log_end: int | None) -> None:
-        """Note the log's last sequence number, which is None while it has no leader."""
+        """Start the next round. `log_end` is the log's last sequence number, or None while the log has no leader."""
         self._log_ends.append(self._log_ends[-1] if log_end is None else log_end)
         self._received.append(-1)
 

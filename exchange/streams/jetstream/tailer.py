@@ -1,15 +1,16 @@
 """Tails the whole log of one partition: applies every message to the fold, in order, from the last index entry on.
 
-The leader republishes each committed message on a core NATS subject, which guarantees no delivery. So these *live*
-messages are only the fast way to learn of the log, and a tailer is correct without them (decision 70). It has three
-parts, each of which uses only the ones before it:
+The leader republishes each committed message on a core NATS subject. These *live* messages are fast, but their delivery
+is not guaranteed. So a tailer uses them only as a speed-up, and is correct without them (decision 70). It has three
+parts, and each part uses only the ones listed before it:
 
-1. `KnownPartition` has the fold, and tells the rest of the process about each change.
+1. `KnownPartition` holds the fold, and tells the rest of the process about each change.
 2. `CatchUp` fetches the messages that the fold lacks.
-3. `LeaderProbe` asks the leader for the log's end after a silence, which shows whether the fold lacks any.
+3. `LeaderProbe` asks the leader for the log's end after a silence, to find out whether the fold lacks any messages.
 
-With these parts alone, a tailer polls the log. That is enough for an indexer, for which no order waits. A tailer that
-also subscribes applies a live message at once if it is the fold's next one, and otherwise starts a catch-up.
+With these parts alone, a tailer polls the log. That is fast enough for an indexer, because no order waits for it. Other
+tailers also subscribe to the live messages. They apply a live message at once if it is the fold's next message, and
+otherwise start a catch-up.
 
 `filtered_tailer.py` builds on this tailer, for a process that needs only some of the streams.
 """
@@ -29,9 +30,9 @@ from exchange.streams.jetstream.log_reader import NatsLogReader
 
 
 class LogTailer:
-    """Keeps the fold of a whole log current, and is the `CatchUpPolicy` for that.
+    """Keeps the fold of a whole log up to date. It also serves as the `CatchUpPolicy` of its own catch-up.
 
-    It probes the leader at the connection's first beat after a silence of `poll_s`.
+    When it has not heard from the leader for `poll_s`, it probes the leader at the connection's next periodic check.
     """
 
     needs_every_message = True
@@ -57,7 +58,7 @@ class LogTailer:
 
     @property
     def is_open(self) -> bool:
-        """Whether the fold has reached the end that the log had at the start. A paused tailer is open too."""
+        """Whether the initial catch-up is complete, so that the fold is valid. It stays true while paused."""
         return self.catch_up.state is not TailerState.OPENING
 
     @property
@@ -80,7 +81,7 @@ class LogTailer:
     # --- live messages
 
     def subscribe(self) -> None:
-        """Receive every live message from now on, and probe the leader for those that came before."""
+        """Receive every live message from now on, and probe the leader to catch up with the earlier messages."""
         self._connection.subscribe(self._connection.subjects.live(self.log.partition), self._on_live_message)
         self.probe.start()
 
@@ -102,11 +103,11 @@ class LogTailer:
     # --- the policy of a catch-up
 
     async def try_skip(self, *, is_forced: bool) -> bool:
-        """Return False, because the listener must get every message."""
+        """Never skip, because the listener must get every message."""
         return False
 
     def apply_early(self) -> int:
-        """Apply the early messages that the fold has reached. Return the last sequence number to fetch next."""
+        """Apply the early messages that follow the fold without a gap. Return the sequence number to fetch up to."""
         early = self.catch_up.early
         while early and early[0].entry.sequence <= self.fold.sequence + 1:
             self.known.apply(self.catch_up.take_early().entry)
@@ -116,7 +117,7 @@ class LogTailer:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the tailer only probes the leader, so that its fold is out of date."""
+        """Whether the tailer has stopped fetching messages and only probes the leader. Its fold is then out of date."""
         return self.catch_up.state is TailerState.PAUSED
 
     def pause(self) -> None:
@@ -125,7 +126,7 @@ class LogTailer:
 
     async def resume(self) -> None:
         """Continue from the log's end. The tailer stays paused if this raises ConnectionError or LogError."""
-        await self.skip_to_end()  # retention may have removed what follows the old fold
+        await self.skip_to_end()  # retention may have removed the messages that were stored during the pause
         self.catch_up.state = TailerState.OPEN
 
     async def skip_to_end(self) -> None:

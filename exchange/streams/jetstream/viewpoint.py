@@ -1,7 +1,8 @@
-"""Measures the cluster from one NATS server, through a connection that stays with that server.
+"""Measures the cluster from one NATS server, through a connection that never fails over to another server.
 
-Through its own server alone, a node could not tell whether that one or the others are slow, and its questions would
-wait in the very queue that they are about. This connection carries nothing else, so it also works on a full link.
+A node cannot judge its own server through that server alone. It could not tell whether its own server or the others are
+slow, and its requests would wait in the very queue that they are meant to measure. So it also connects to two other
+servers, its *neighbours*. These connections carry nothing else, so they still work when the link is congested.
 """
 
 import asyncio
@@ -20,29 +21,42 @@ from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.store_checks import is_server_storing
 
 _OVERDUE_S = 1.0
-"""How long after the first answer the others are waited for. Servers drop a route that is about 3 s behind."""
+"""How long a measurement waits for the other servers after the first one has answered. Later answers are *overdue*.
+
+For comparison, the servers drop a route between them when it is about 3 s behind.
+"""
 _TIMEOUT_S = 5.0
 _SILENCE_S = 10
-"""On a full link, TCP can take seconds to repeat a lost packet, and a new connection would fare no better."""
+"""The time without any data after which the connection is dropped.
+
+It is long, because TCP can take seconds to retransmit on a congested link. A new connection would do no better.
+"""
 _TRANSFER_KIB = (8, 16, 32, 64, 128, 256)
-"""The messages of a test transfer. They grow, so that a narrow link fails before it has a long queue."""
+"""The message sizes of a test transfer. They increase, so that a slow link fails before a long queue builds up."""
 _TRANSFER_TICKS, _TICK_S = 10, 0.05
-"""The time for each of these messages. It is counted in ticks, so that a pause of this process does not use it up."""
+"""The timeout for the echo of each test message, as a number of ticks and the length of a tick.
+
+Counting ticks keeps a pause of this process from using up the timeout.
+"""
 
 
 def choose_neighbours(address: JetStreamAddress) -> list[str]:
-    """Return the two servers that follow the node's own, the first of `address`, in a ring. Fewer are of no use."""
+    """Return the two servers that follow the node's own server, in a ring sorted by URL.
+
+    The node's own server is the first in `address`. With fewer than two other servers, return an empty list, because a
+    single neighbour cannot show which end of a link is at fault.
+    """
     own, *others = address.servers
     return sorted(others, key=lambda url: (url < own, url))[:2] if len(others) >= 2 else []
 
 
 class Viewpoint:
-    """The view of the NATS user `process` from the server at `url`."""
+    """Connects to the server at `url` as the NATS user `process`, and takes measurements through that server."""
 
     def __init__(self, address: JetStreamAddress, process: str, url: str) -> None:
         self.url = url
         self.heard_at: dict[str, MonotonicSeconds] = {}
-        """When each server has last answered, however late."""
+        """The time of each server's last answer, even if that answer was overdue."""
         self._address = replace(address, servers=(url,))
         self.connection = Connection(self._address, process, _SILENCE_S)
         self._transfer = asyncio.Lock()
@@ -50,7 +64,10 @@ class Viewpoint:
         self._has_echo = asyncio.Event()
 
     async def stay_connected(self, subscribe: Callable[[Connection], None]) -> None:
-        """Keep `connection` open until cancelled, also if a server rejects it until its config has been reloaded."""
+        """Keep `connection` open until cancelled.
+
+        Retry even after a server has rejected this user, because the server may not have reloaded its config yet.
+        """
         while True:
             self.connection.subscribe(self._echo_subject, self._on_echo)
             subscribe(self.connection)
@@ -63,10 +80,10 @@ class Viewpoint:
             self.connection = Connection(self._address, self.connection.process, _SILENCE_S)
 
     async def measure_round_trips(self, servers: Collection[str]) -> dict[str, float]:
-        """Return the seconds of a round trip from the connected server to each of `servers`, or infinity.
+        """Return the round-trip time in seconds from the connected server to each of `servers`.
 
-        That stands for a server that is overdue or has stopped storing.
-        The connected server answers first. Counting from then leaves out this connection's own delay.
+        The time is infinite for a server that is overdue, or that has disabled JetStream. The connected server answers
+        first, and all times are counted from its answer. This excludes the delay of this connection itself.
         """
         times = dict.fromkeys(servers, math.inf)
 
@@ -82,11 +99,11 @@ class Viewpoint:
 
     @property
     def is_transferring(self) -> bool:
-        """Whether another transfer would have to wait."""
+        """Whether a test transfer is running, so that another would have to wait."""
         return self._transfer.locked()
 
     async def try_transfer(self, *, is_strict: bool = False) -> bool:
-        """Return whether the link has about 8 Mbit/s to spare in each direction, or twice that if `is_strict`."""
+        """Run a test transfer. Return whether the link has about 8 Mbit/s to spare each way, or 16 if `is_strict`."""
         ticks = _TRANSFER_TICKS // 2 if is_strict else _TRANSFER_TICKS
         async with self._transfer:
             for size_kib in _TRANSFER_KIB:
