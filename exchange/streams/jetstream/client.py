@@ -492,7 +492,7 @@ class Ownership:
             raise ClaimRejectedError(ClaimRejectReason.RETURNING, f"{described}, which does not answer")
 
     def _extend_silence(self, owner: tuple[str, str], probed_at: MonotonicSeconds) -> float:
-        """Record an unanswered probe, and return the seconds from the first probe of this silence to this one."""
+        """Record an unanswered probe, and return for how many seconds the owner has not been answering."""
         self._silences = {each: old for each, old in self._silences.items() if probed_at - old.last <= _SILENCE_GAP_S}
         first = self._silences[owner].first if owner in self._silences else probed_at
         self._silences[owner] = _Silence(first, probed_at)

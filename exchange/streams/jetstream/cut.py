@@ -59,7 +59,7 @@ def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: 
         partition, stream, own = attempt.partition, attempt.stream, _find_reading(attempt.partition)
         if entry.sequence > readings[own][partition]:  # outside the cut, but its effects may be inside
             crosses = partition == SESSION if isinstance(attempt, Claim) else writers.is_operator(partition, stream)
-        # inside the cut, and caused in another partition
+        # This entry is inside the cut. If a decoder of another partition wrote it, its cause may be outside.
         elif (source := writers.find_input(partition, stream)) not in (None, partition):
             assert source is not None
             crosses = entry.sequence > readings[_find_reading(source) - 1][partition]

@@ -81,7 +81,7 @@ class StartupReader:
         return self.position >= self._view.end
 
     async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
-        """Return the next batch, which may be empty. Its first message may start before `position`."""
+        """Return the next batch, which may be empty. Its first message may also have records before `position`."""
         # Try the cheapest source first.
         found, end = await self._try_excerpts(log) or await self._try_placements(log) or await self._search(log)
         first, self.position = self.position, min(max(self.position, end), self._view.end)

@@ -153,7 +153,7 @@ class FilteredTailer:
             assert message.headers is not None
             live = LiveMessage(self.log.parse(message), stream, int(message.headers.get("Nats-Last-Sequence", 0)))
             self._whole.probe.on_leader_heard()
-            if not self._is_new(live):  # fetched already, or the log has been replaced
+            if not self._is_new(live):  # a catch-up fetched it first, or the log was replaced
                 self._catch_up.doubt_log()
             if self._catch_up.needs_verifying or not self._try_ahead(live):
                 self._catch_up.keep_early(live)

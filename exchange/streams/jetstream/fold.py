@@ -205,7 +205,7 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
 
 
 def copy_fold(fold: PartitionFold) -> PartitionFold:
-    """Return an independent copy. `copy.deepcopy` would hold the event loop for long if there are many streams."""
+    """Return a deep copy of a fold. With many streams, `copy.deepcopy` would block the event loop for too long."""
     return msgspec.msgpack.decode(msgspec.msgpack.encode(fold), type=PartitionFold)
 
 

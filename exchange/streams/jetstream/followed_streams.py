@@ -47,7 +47,7 @@ class FollowedStreams:
         await self._on_message(stream, message)
 
     def drop_unused(self, in_use: Iterable[str]) -> None:
-        """Stop following the streams that are not `in_use`, and have not been since the previous call."""
+        """Stop following the streams that have been unused since the previous call, unless they are in `in_use`."""
         recent, self._recent = self._recent, set(in_use)
         self._drop(self.subscribed - recent - self._recent)
 
@@ -87,7 +87,7 @@ class FollowedStreams:
         return False
 
     def _pick_next(self, streams: set[str]) -> set[str]:
-        """Return a set with the next of `streams` in round-robin order. It is empty if `streams` is."""
+        """Return the next of `streams` in round-robin order, as a set. The set is empty if there are no streams."""
         while self._unchecked and self._unchecked[0] not in streams:
             self._unchecked.popleft()
         if not self._unchecked:

@@ -260,7 +260,7 @@ class GuardPolicy:
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
         for link in self._links.values():
-            # a server that does not answer at all is reported elsewhere
+            # Skip a server that does not answer at all, because other checks report that.
             if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):
                 return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
         return None

@@ -151,7 +151,7 @@ class _IndexedPartition:
         """Append an index entry whenever one is due. The tailer must be open."""
         reader = self.tailer.log
         if needs_excerpts(await retry_until_connected(reader.find_fold), reader.floor.fold):
-            self._is_entry_due.set()  # the log has been restored, or an earlier release has indexed it
+            self._is_entry_due.set()  # excerpts are missing after a restore, or if an earlier release indexed the log
         while True:
             await self._is_entry_due.wait()
             if self.tailer.is_paused:  # its fold is out of date

@@ -192,7 +192,8 @@ async def prepare_logs(connection: Connection, partitions: Collection[str], may_
     found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
-    if command is None and (generation := connection.address.generation):  # an empty venue would issue ids again
+    # A generation means that the venue has been restored or moved. Empty logs would make it issue its IDs again.
+    if command is None and (generation := connection.address.generation):
         remedy = "run ordinal restore or ordinal move"
         raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; {remedy}")
     if command is None and not may_be_new:

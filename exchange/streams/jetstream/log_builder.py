@@ -53,7 +53,8 @@ class LogBuilder:
         fold.end, fold.sequencing_time, fold.lost_ranges = floor.end, floor.last_time, list(floor.lost_ranges)
         fold.streams = {name: StreamFold(end) for name, end in floor.stream_ends.items() if end}
         fold.clock = VenueClock()
-        self._add(floor.last_time, MessageKind.INDEX, PART)  # the message at the floor, which retention never purges
+        # A placeholder at the floor's own sequence number. Retention always keeps that message, for readers to verify.
+        self._add(floor.last_time, MessageKind.INDEX, PART)
         content = encode_floor(Floor(fold, tails))
         self._add(floor.last_time, MessageKind.FLOOR, self._split(content, len(content) > INLINE_FLOOR_BYTES))
 

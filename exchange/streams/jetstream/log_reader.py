@@ -45,14 +45,13 @@ from exchange.telemetry.log import logger
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
 """The size limits of a batch. The message that reaches either limit is the batch's last."""
 MESSAGES_PER_REQUEST = 4
-"""The CPU cost of a request for a single message, expressed as the number of messages in a batch that cost the same."""
+"""How many messages of a batch cost a process as much as one request for a single message."""
 _REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
 """How much of a log one request may make a server search."""
 _STEP_FACTOR = 8
 """The growth factor of the steps in which an index search goes back from the log's end, before it bisects."""
 _ANY_SUBJECT = ">"
-"""The subject filter that matches every message. Only for this filter can a server count matches without reading them.
-"""
+"""The subject filter that matches every message. It is the only one whose matches a server counts without reading."""
 STORED_OVERHEAD_BYTES = 80
 """The bytes that a NATS server stores with each message, for its subject and header."""
 _SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
@@ -74,7 +73,7 @@ A follower stores a message only shortly after the leader has announced it.
 _FLOOR_RETRIES = 20
 _CACHED_SUBJECTS = 4096
 RESTORING = "ordinal.restoring"
-"""The key in a log's metadata that identifies the backup or the move, for as long as the log is being filled."""
+"""The metadata key that marks a log as still being filled. Its value identifies the backup or the move."""
 MOVING, MOVED = "ordinal.moving", "ordinal.moved"
 """The metadata keys for a MoveNote. A move sets MOVING on the log that it is filling, and MOVED on the retired log."""
 FORMAT_KEY = "ordinal.format"
@@ -176,7 +175,7 @@ class NatsLogReader:
         return info
 
     async def fetch_info_while_restoring(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
-        """Do what `fetch_info` does, but also for a log that is only partly restored."""
+        """Like `fetch_info`, but also accept a log that a restore or a move is still filling."""
         try:
             reply = await self._connection.request(f"{INFO_API}.{self.name}", b"", timeout_s)
         except ConnectionError as error:
@@ -311,7 +310,7 @@ class NatsLogReader:
     async def fetch_merged(
         self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES
     ) -> list[NatsLogEntry]:
-        """Return a batch as `fetch` does, but with every entry that any running server has."""
+        """Like `fetch`, but merge the batches of all running servers, in case one has skipped a message."""
         batches = {server: batch for server, batch in (await self._sample_all(first, subject, count)).items() if batch}
         if not batches:
             return await self.fetch(first, subject, count)
@@ -402,7 +401,7 @@ class NatsLogReader:
         return b""
 
     async def fetch_floor(self) -> Floor:
-        """Return the current floor, which the caller must not change. It is the initial state if nothing is removed."""
+        """Return the current floor, which the caller must not change. A log without a floor has one at sequence 0."""
         for message in await self._get(last_by_subj=self._floor_subject):
             if (sequence := _sequence_of(message)) > self.floor_sequence:
                 floor = decode_floor(await self._join(message))
@@ -428,7 +427,7 @@ class NatsLogReader:
         )
 
     async def check_complete(self, info: LogInfo) -> None:
-        """Raise LogError if `info` shows that the log lacks messages that retention has not removed.
+        """Raise LogError if `info` shows that messages have been lost, as opposed to removed by retention.
 
         `info` describes only the leader's copy of the log. The scrubber checks the copies of the other servers.
         """

@@ -84,7 +84,7 @@ class Transfer:
         self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
 
     async def _transfer(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Like `_retry`, for a request that moves many messages. Only _MAX_IN_FLIGHT such requests run at the same time."""
+        """Like `_retry`, for a request that moves many messages. At most _MAX_IN_FLIGHT of these run at once."""
         async with self._in_flight:
             return await self._retry(request)
 

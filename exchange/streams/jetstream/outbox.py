@@ -37,7 +37,7 @@ RESEND_S = 0.5
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
 """The most rounds in flight, and the size in bytes at which a round is full."""
 ROUND_STREAMS = 64
-"""The most streams in a round. A round with a message for every member would hold up all other writers."""
+"""The most streams in one round. Without a limit, a broadcast to every member would hold up all other writers."""
 _STANDBY_DELAY_S = 0.25
 """How long a standby replica waits for the lead to append a record before it sends its own copy.
 
@@ -149,7 +149,7 @@ class Outbox:
                 self._progressed[publication] = None
             return
         publication.mark_lost()
-        if state.owner != (self._connection.process, self._connection.instance):  # not claimed again by this client
+        if state.owner != (self._connection.process, self._connection.instance):  # unless this client claimed it again
             if not publication.is_released:
                 log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
             # Notify the writer now, not at the end of the batch, so that it never sees `lost` before `on_lost`.

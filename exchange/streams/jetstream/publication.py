@@ -46,7 +46,7 @@ class Sender(Protocol):
         """Send a publication's unsent records soon."""
 
     def report_difference(self, publication: "JetStreamPublication", position: int) -> None:
-        """Report that the stream has other bytes at `position` than this replica has computed."""
+        """Report that the stream's record at `position` differs from the one that this replica has computed."""
 
     def fail(self, error: Exception) -> None:
         """Fail the client."""
@@ -78,7 +78,7 @@ class JetStreamPublication(Publication):
         self.on_lost: Callable[[], None] | None = None
         self.on_wanted: Callable[[], None] | None = None
         self.on_resumed: Callable[[ExclusivePublication], None] | None = None
-        """Never called, because no reconnect loses a record or a claim."""
+        """Part of the interface, but never called on this engine, because a reconnect loses no record or claim."""
         self._sender = sender
         self.starts_at_end = from_end
         self._identical_records = False
@@ -130,7 +130,7 @@ class JetStreamPublication(Publication):
         self._identical_records = True
 
     async def wait_for_progress(self) -> None:
-        """Wait for the partition's next progress."""
+        """Wait until any publication of the partition may have made progress."""
         await self._sender.wait_for_progress()
 
     def release(self) -> None:

@@ -104,7 +104,7 @@ class NatsRetainer:
                 continue
             try:
                 for tailer in self._tailers.values():
-                    if tailer.is_paused:  # every fold must be current, because one partition's needs limit all floors
+                    if tailer.is_paused:  # all folds must be current, because any partition can lower the shared cutoff
                         await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:

@@ -109,7 +109,7 @@ class SavedLogWriter:
             messages = _split(encode_index_entry(self._fold), self._fold.sequence + 1)
             self._add_to_index(entry.time, messages, entry.sequence)
         else:
-            # an empty placeholder, because the fold needs only this message's timestamp
+            # Save an empty placeholder, because the fold needs only this message's timestamp.
             self._add_to_index(entry.time, [PART], entry.sequence)
 
     def finish(self, origin: Origin) -> None:

@@ -85,7 +85,8 @@ class StreamReader:
             for entry in entries or ():
                 attempt = entry.attempt
                 if isinstance(attempt, Append) and state.end <= first < attempt.first + attempt.count:
-                    self._remember(stream, sequence, state)  # the caller may use only a part of the batch
+                    # Cache a cursor here too. The caller may use only part of the batch, and then read again.
+                    self._remember(stream, sequence, state)
                 sequence = entry.sequence
                 appended = 0 if attempt is None else state.apply(attempt)
                 if (wanted := min(appended, state.end - first)) > 0:

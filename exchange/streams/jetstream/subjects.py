@@ -92,7 +92,7 @@ class Subjects:
         return f"{self.root}.status.{node}"
 
     def ledger(self, process: str, method: str) -> str:
-        """Return the subject on which a ledger service answers the operator's requests with one HTTP method."""
+        """Return the subject on which the ledger service `process` receives operator requests with an HTTP `method`."""
         return f"{self.root}.ledger.{process}.{method}"
 
     @property

@@ -107,7 +107,7 @@ class JetStreamSubscription:
 
     async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
         while streams and self.end < self._pending_from[1]:
-            self._discard_pending()  # the reader goes up to the current end
+            self._discard_pending()  # the reader below covers the pending records too
             reader = StartupReader(self._tailer.known.fold, streams, Position(self.end))
             while not reader.is_done:
                 runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))

@@ -94,7 +94,7 @@ class LogTailer:
             if entry.sequence == known.fold.sequence + 1 and not catch_up.needs_verifying:
                 known.apply(entry)
                 return
-            if entry.sequence <= known.fold.sequence:  # fetched already, or the log has been replaced
+            if entry.sequence <= known.fold.sequence:  # a catch-up fetched it first, or the log was replaced
                 catch_up.doubt_log()
             catch_up.keep_early(LiveMessage(entry))
         except Exception as error:  # nats-py would only log it
