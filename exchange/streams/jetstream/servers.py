@@ -274,7 +274,8 @@ class ServerChooser:
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
             pass  # a survey may ask for a partition that is only in a command's config, and that is not needed
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # A server config from release 1.4 does not permit sampling a stream. The process can work without samples.
+            # A server can keep its config through an upgrade, and one from before release 1.5 permits no sample of a
+            # stream. The request fails, and the process can do without.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
