@@ -37,7 +37,7 @@ from exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, Rules
 
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """The calendar that applies until a CalendarSet replaces it."""
@@ -60,7 +60,7 @@ class VenueState:
         self.announced: dict[str, ResultAnnounced] = {}
         """The announced results that have not been paid yet. If a payment is held, its record is a PaymentHeld."""
         self.payment_delays: dict[str, int] = {}
-        """By contract, the seconds from its latest announcement to the payment. Not recorded before release 1.2."""
+        """By contract, the seconds from its latest announcement to the payment. Empty before `has_payment_controls`."""
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
@@ -123,7 +123,7 @@ class VenueState:
     @property
     def rules(self) -> Rules:
         """The rules that the decoders follow (decision 157)."""
-        return Rules(self.limits[RULES].value) if RULES in self.limits else Rules.RELEASE_1_0
+        return Rules(self.limits[RULES].value) if RULES in self.limits else FIRST_RULES
 
     def list_settled(self) -> list[str]:
         """Return the symbols of the settled contracts, in the order of their settlement."""

@@ -5,6 +5,7 @@ determine whether a call succeeds, so changing one needs a new transactor versio
 """
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
 FUEL = 100_000
@@ -27,8 +28,26 @@ _INSTRUMENT = "#"
 IMPORT_MODULE = "ledger"
 
 
+class BuildFault(Enum):
+    """A fault in how a module was built. The author may be able to fix it with other compiler flags."""
+
+    TOO_LARGE = auto()
+    TOO_MUCH_CODE = auto()
+    TOO_MUCH_MEMORY = auto()
+    USES_RUNTIME = auto()
+    """The module has function pointers or grows its memory, typically because it uses a standard library."""
+    NO_ENTRY_POINT = auto()
+    WRONG_IMPORT_MODULE = auto()
+    UNKNOWN_IMPORT = auto()
+    DISABLED_FEATURE = auto()
+
+
 class InvalidFunctionError(ValueError):
     """A module cannot be registered. The message gives the reason and the remedy."""
+
+    def __init__(self, message: str, build_fault: BuildFault | None = None) -> None:
+        super().__init__(message)
+        self.build_fault = build_fault
 
 
 class TrapError(Exception):

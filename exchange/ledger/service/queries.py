@@ -202,7 +202,7 @@ class LedgerQueries:
 
     @property
     def trades_noted_since(self) -> UtcNs | None:
-        """The time since which `last_trades` and `amendments` are complete. None under the rules of release 1.0."""
+        """The time since which `last_trades` and `amendments` are complete. None before `tracks_last_trades`."""
         return self._state.trades_noted_since
 
     def last_trades(self) -> dict[str, tuple[int, int]]:

@@ -25,7 +25,6 @@ from exchange.records.trading.credit import (
     BudgetsClosed,
     RecallBudget,
 )
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
@@ -37,8 +36,8 @@ class Allocator:
 
     - `emit` applies and outputs a transaction.
     - `on_recall` is called when a recall for waiting submissions may have ended.
-    - `resume` replaces `on_recall` under the rules of release 1.0. It takes a stream, the time, and whether the wait
-      has timed out.
+    - `resume` is called instead of `on_recall` before the rule `schedules_submissions`. It takes a stream, the time,
+      and whether the wait has timed out.
     """
 
     def __init__(
@@ -112,7 +111,7 @@ class Allocator:
             key = report.account, report.asset
             if report.recall and (progress := self._ledger.recalls.get(partition)):
                 progress.answered, progress.silent_since = report.recall, now
-            if self._ledger.state.rules >= Rules.RELEASE_1_1:
+            if self._ledger.state.rules.returned_funds_raise_request:
                 self._raise_demands(key, partition, int(report.amount))
             if key in demands and demands[key][0].recall == report.recall and partition in demands[key][0].awaited:
                 demands[key][0].awaited.remove(partition)
@@ -200,7 +199,7 @@ class Allocator:
         demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
         demand.recall = builder.state.last_id + 1
         builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
-        if builder.state.rules >= Rules.RELEASE_1_1:
+        if builder.state.rules.recall_waits_while_answered:
             for partition in demand.awaited:
                 progress = self._ledger.recalls.setdefault(partition, RecallProgress())
                 if progress.answered >= progress.sent:

@@ -24,7 +24,6 @@ from exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _NEW_ACCOUNT = Account()
@@ -251,7 +250,7 @@ class TransactionBuilder:
         The result is empty unless the unreserved parts of their budgets would together cover the shortfall.
         """
         demands = self.ledger.demands.get((account, asset))
-        if not demands or self.state.rules < Rules.RELEASE_1_5:
+        if not demands or not self.state.rules.names_silent_partitions:
             return []
         unreserved = {
             budget.partition: int(budget.amount) - int(budget.reserved)

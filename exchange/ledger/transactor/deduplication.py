@@ -66,12 +66,12 @@ class _Page(NamedTuple):
 
 
 class _Times(msgspec.Struct, array_like=True):
-    """The part of the window's state that was added with the rules of release 1.1."""
+    """The part of the window's state that is used only under the rule `deduplicates_by_operations`."""
 
     count: int = 0
     """The operation counter, by which the age of pages is measured. Each executed operation adds one."""
     first_count: int = 0
-    """The value of `count` when the rules of release 1.1 began. Older pages are treated as if they were closed then."""
+    """The value of `count` when `deduplicates_by_operations` began. Older pages count as having been closed then."""
     horizon: UtcNs | None = None
     closed_at: dict[int, UtcNs] = {}
     """The time at which each page was closed, by the page's `end`."""
@@ -149,18 +149,19 @@ class DeduplicationWindow:
     def count_transactions(self, count: int, size: int) -> None:
         """Drop the pages that are more than `size` transactions old, after a total of `count` transactions.
 
-        This is the rule of release 1.0, which counts transactions of every kind, and not only executed operations.
+        This applies only before the rule `deduplicates_by_operations`, when transactions of every kind moved the
+        window.
         """
         if self._close_page(count, size):
             while self._pages and self._pages[0].end <= count - size:
                 for key in self._pages.popleft().keys:
                     del self._shards[crc32(key) % _SHARDS][key]
 
-    def leave_release_1_0(self, count: int, now: UtcNs, size: int, known_uses: Collection[int]) -> None:
+    def start_counting_operations(self, count: int, now: UtcNs, size: int, known_uses: Collection[int]) -> None:
         """Switch from counting transactions to counting operations, after `count` transactions.
 
-        Everything that is remembered now is kept for another `size` operations. Release 1.0 kept no horizon. So if it
-        may have forgotten any reference, the horizon is set to `now`.
+        Everything that is remembered now is kept for another `size` operations. The earlier rules kept no horizon. So
+        if any reference may have been forgotten, the horizon is set to `now`.
 
         `known_uses` has the ids of some transactions that used a new reference. It is empty only if no reference was
         ever used.

@@ -28,7 +28,6 @@ from exchange.records.ledger.transactions import (
     count_entries_before_fees,
 )
 from exchange.records.trading.reference_data import REMEMBERED_TRADES
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _PART = "booked-trades"
@@ -38,7 +37,6 @@ _WAITING_PART = "waiting"
 _WAIT_LIST_PART = "wait-list"
 _RECALLS_PART = "recalls"
 _POSITIONS_PART = "matcher-positions"
-_RELEASE_1_1 = Rules.RELEASE_1_1  # looking up an enum member is slow
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
 """The operations that book or amend a trade. Every transaction is tested, and a set is faster than `isinstance`."""
 
@@ -211,8 +209,8 @@ Several submissions can share one demand. Its `request` is then the number of th
 class Demand(msgspec.Struct, array_like=True, gc=False):
     """A need for funds that may first have to be recalled from credit budgets (see allocator.py).
 
-    `source` is the symbol partition that has requested a budget, or SUBMISSIONS. Under the rules of release 1.0, a
-    submission's demand has the name of its stream instead.
+    `source` is the symbol partition that has requested a budget, or SUBMISSIONS. Before the rule
+    `schedules_submissions`, a submission's demand has the name of its stream instead.
     """
 
     source: str
@@ -246,7 +244,7 @@ class RecallProgress(msgspec.Struct, array_like=True, gc=False):
 
 
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A submission that waits under the rules of release 1.0. `recalled` lists the funds that were recalled for it."""
+    """A submission that waits in `stream_queues.py`. `recalled` lists the funds that were recalled for it."""
 
     stream_position: int
     time: UtcNs
@@ -269,7 +267,7 @@ class Ledger:
         self.expiries = ExpiryQueue(self.state.holds)
         self.demands: dict[FundsKey, list[Demand]] = {}
         self.queued: dict[str, deque[QueuedSubmission]] = {}
-        """The waiting submissions under the rules of release 1.0, by stream. The first waits for a recall."""
+        """The waiting submissions of each stream. It is used only before the rule `schedules_submissions`."""
         self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
         """How far each symbol partition has come in answering recalls."""
@@ -284,7 +282,7 @@ class Ledger:
 
     def apply(self, transaction: Transaction) -> None:
         """Apply the next transaction, whatever its status."""
-        had_old_rules = self.state.rules < _RELEASE_1_1
+        was_counting_transactions = not self.state.rules.deduplicates_by_operations
         self.state.apply(transaction)
         for effect in transaction.details.effects:  # `isinstance` is several times slower when it fails
             if type(effect) is Hold:
@@ -299,12 +297,12 @@ class Ledger:
             self.trades.apply(transaction)
         if self.state.max_prices:
             self.matcher_positions.apply(self.state, transaction)
-        if had_old_rules:
+        if was_counting_transactions:
             state, size = self.state, self.limits.deduplication_window
-            if state.rules < _RELEASE_1_1:
-                self.window.count_transactions(state.count, size)
+            if state.rules.deduplicates_by_operations:
+                self.window.start_counting_operations(state.count, transaction.time, size, state.last_uses.values())
             else:
-                self.window.leave_release_1_0(state.count, transaction.time, size, state.last_uses.values())
+                self.window.count_transactions(state.count, size)
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""

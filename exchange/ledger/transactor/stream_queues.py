@@ -1,4 +1,4 @@
-"""How submissions wait for a recall under the rules of release 1.0. It is needed to replay older logs.
+"""How submissions wait for a recall before the rule `schedules_submissions`. It is needed to replay older logs.
 
 While one submission waits, all later submissions of the same stream wait too. Later rules use scheduler.py instead.
 """

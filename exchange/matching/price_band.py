@@ -1,0 +1,273 @@
+"""An instrument's reference price, and the price band around it (docs/reference/rules.md).
+
+The band stops a mistyped price, or "fat finger", from trading. To do that it must know what the instrument is worth.
+That is the **reference price**. Price protection and auctions measure from it too.
+
+The reference price is normally the last trade price. After news that price is out of date, so the operator can set
+`reference_price` instead. The operator's price applies until a trade near it **confirms** it, and the last trade price
+then takes over again. Not every trade confirms it, because a trade with a forgotten order at the old price would then
+undo the operator's change. If the confirming trade is busted, the operator's price applies again.
+
+The less the reference price can be trusted, the wider the band must be. The band has three states:
+
+- It is **ordinary** while trades keep the reference price current. It has the width `price_band`, and each trade moves
+  it.
+- It is **wide** when the market may have moved without a trade: in an auction, and until the first trade after a
+  listing, a halt or a new `reference_price`. It lets a normal price gap pass, but still stops a mistyped price.
+- It is **held** while an order and the stops that it triggers execute, if the instrument has volatility auctions. In
+  such an instrument, the band limits trades instead of rejecting orders. If each of those trades moved the band, a
+  cascade of small steps could go any distance without an auction. So the band stays put until the last stop has
+  executed.
+
+An instrument without `price_band` has a band that stays wide and allows any price. All prices are in ticks.
+"""
+
+from enum import Enum, auto
+
+from exchange.matching.order_book import Order
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.bands import AuctionEnd, Band, find_limits
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.rules import Rules
+
+WIDE_BAND_FACTOR = 4
+"""The width of the wide band, as a multiple of the ordinary one."""
+
+ANY_PRICE = 1, MAX_INT
+"""The lowest and the highest price where there is no band."""
+
+PublishedBand = tuple[Band | None, AuctionEnd | None]
+
+
+class Confirmation(Enum):
+    """Whether a trade has confirmed the operator's price."""
+
+    NOT_NEEDED = auto()
+    """There is nothing to confirm, and any trade sets the reference price.
+
+    The operator has set no price, or did so before the rule `operator_price_moves_band` applied.
+    """
+    AWAITED = auto()
+    """No trade has confirmed the operator's price yet, so that price is the reference price."""
+    RECEIVED = auto()
+    """A trade has confirmed the operator's price, so the last trade price is the reference price again."""
+
+
+class BandState(Enum):
+    """Which limits a price band has now. The module's docstring explains the states."""
+
+    ORDINARY = auto()
+    WIDE = auto()
+    HELD = auto()
+
+
+# Looking up an enum's member is slow, and every trade needs these.
+AWAITED = Confirmation.AWAITED
+ORDINARY, WIDE, HELD = BandState.ORDINARY, BandState.WIDE, BandState.HELD
+
+
+class ReferencePrice:
+    """The last trade price, the operator's price, and the state that says which of the two is the reference price."""
+
+    __slots__ = ("confirmation", "confirmed_at", "last_trade_price", "operator_price", "start")
+
+    def __init__(self) -> None:
+        self.last_trade_price: int | None = None
+        """The price of the last trade, in ticks.
+
+        It is None until the first trade after the instrument was listed, or after its units or assets changed.
+        """
+        self.start = 0
+        """The log position from which trades count for `last_trade_price`. A bust cannot restore an earlier price."""
+        self.operator_price: int | None = None
+        """The price that the operator has set as the instrument's `reference_price`, in ticks."""
+        self.confirmation = Confirmation.NOT_NEEDED
+        self.confirmed_at = 0
+        """The position of the confirming trade. It has a meaning only while the confirmation is RECEIVED."""
+
+    @property
+    def price(self) -> int | None:
+        """The reference price, or None if there is neither a trade nor an operator's price."""
+        if self.confirmation is AWAITED:
+            return self.operator_price
+        return self.last_trade_price or self.operator_price
+
+    def set_operator_price(self, price: int | None, rules: Rules) -> None:
+        """Store a listing's `reference_price`. If it has changed, a trade must confirm it again."""
+        if price != self.operator_price and rules.operator_price_moves_band:
+            self.confirmation = Confirmation.NOT_NEEDED if price is None else AWAITED
+        self.operator_price = price
+
+    def confirm(self, position: int) -> None:
+        """Note that the trade at a position has confirmed the operator's price."""
+        self.confirmation, self.confirmed_at = Confirmation.RECEIVED, position
+
+    def restate_last_trade(self, position: int, price: int | None) -> None:
+        """Reset the last trade price after a bust or a correction.
+
+        `position` and `price` are those of the last trade that is not busted. `price` is None if there is no such
+        trade.
+        """
+        self.last_trade_price = price if position >= self.start else None
+        if self.confirmation is Confirmation.RECEIVED and position < self.confirmed_at:
+            self.confirmation = AWAITED
+
+    def clear(self, position: int) -> None:
+        """Forget the operator's price, and the trades before a position."""
+        self.last_trade_price, self.start = None, position
+        self.operator_price, self.confirmation = None, Confirmation.NOT_NEEDED
+
+
+class PriceBand:
+    """The prices from `lowest` to `highest`, which an instrument allows now.
+
+    The limits are cached, because every order is compared with them. Call `update` after changing anything that they
+    depend on, such as the reference price or the phase.
+    """
+
+    __slots__ = (
+        "_reference",
+        "_symbol",
+        "center",
+        "changed_symbols",
+        "highest",
+        "is_in_auction",
+        "limits_trades",
+        "lowest",
+        "must_republish",
+        "published",
+        "rules",
+        "start",
+        "state",
+        "width_bps",
+    )
+
+    def __init__(self, symbol: str, reference: ReferencePrice, width_bps: int | None, rules: Rules) -> None:
+        self._symbol = symbol
+        self._reference = reference
+        self.rules = rules
+        self.width_bps = width_bps
+        """The width of the ordinary band on each side, in basis points of the reference price.
+
+        It is None if the instrument has no band.
+        """
+        self.limits_trades = False
+        """Whether the band limits trade prices instead of rejecting orders. That is so with volatility auctions."""
+        self.is_in_auction = False
+        self.center: int | None = None
+        """The trade price that the ordinary band follows. None while the band must stay wide until a trade."""
+        self.start = 0
+        """The log position from which trades count for `center`. `widen` sets it."""
+        self.state = WIDE
+        self.lowest, self.highest = ANY_PRICE
+        self.published: PublishedBand = None, None
+        """The band and the auction end as last published. Snapshots omit them; public_bands.py explains why."""
+        self.must_republish = False
+        self.changed_symbols: dict[str, None] = {}
+        """The set to which the band adds its symbol when it may have changed.
+
+        Once the instrument is added to a market, this is `Market.changed_bands`.
+        """
+
+    def rejects(self, price: int, side: Side) -> bool:
+        """Return whether the band rejects a limit price."""
+        if self.limits_trades:
+            return False
+        if self.state is WIDE:  # the wide band rejects only a bid that is too high or an offer that is too low
+            return price > self.highest if side is Side.BUY else price < self.lowest
+        return not self.is_in_auction and not self.lowest <= price <= self.highest
+
+    def is_crossed_by(self, order: Order) -> bool:
+        """Return whether an order is through the band: a bid above it, or an offer below it."""
+        price = order.attributes.price
+        if price is None:
+            return False
+        return price > self.highest if order.attributes.side is Side.BUY else price < self.lowest
+
+    def find_wide_limits(self) -> tuple[int, int]:
+        """Return the lowest and the highest price of the wide band, whether or not it applies now."""
+        reference = self._reference.price
+        if reference is None or self.width_bps is None or not self.rules.has_wide_band:
+            return ANY_PRICE
+        lowest, highest = find_limits(reference, self.width_bps, WIDE_BAND_FACTOR)
+        # Without this minimum, a band of 25 % or more would let an offer at one tick pass.
+        ordinary_lowest, _ = find_limits(reference, self.width_bps)
+        return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
+
+    def is_in_wide_limits(self, price: int) -> bool:
+        """Return whether a price is within the wide band, whether or not that applies now."""
+        lowest, highest = self.find_wide_limits()
+        return lowest <= price <= highest
+
+    def is_confirmed_by(self, maker: Order) -> bool:
+        """Return whether a trade with a resting order confirms the operator's price."""
+        operator_price = self._reference.operator_price
+        assert operator_price is not None
+        if self.width_bps is None or maker.position > self.start:
+            return self.is_in_wide_limits(maker.price)
+        # The resting order may have been priced before the news, so it must be within the ordinary distance.
+        lowest, highest = find_limits(operator_price, self.width_bps)
+        return lowest <= maker.price <= highest
+
+    def set_width(self, width_bps: int | None, position: int) -> None:
+        """Store the `price_band` of the listing at `position`. Call `ReferencePrice.set_operator_price` first."""
+        self.width_bps = width_bps
+        if width_bps is None or self.center is None or self._reference.confirmation is AWAITED:
+            self.widen(position)
+        else:
+            self.update()
+
+    def follow_trade(self, price: int) -> None:
+        """Move the band to a trade in continuous trading, or hold it until the stops have executed."""
+        if self.width_bps is None or self._reference.confirmation is AWAITED:
+            return
+        self.center = price
+        if self.limits_trades and self.rules.holds_band_during_stops:
+            self.state = HELD
+            self.changed_symbols[self._symbol] = None
+            return
+        self.lowest, self.highest = find_limits(price, self.width_bps)
+        # Readers of the tape move an ordinary band with each trade themselves, but must be told that it is ordinary.
+        if self.state is WIDE:
+            self.state = ORDINARY
+            self.changed_symbols[self._symbol] = None
+
+    def follow_uncross(self, price: int) -> None:
+        """Center the band on an auction price, which must be the reference price already."""
+        self.center = None if self.width_bps is None else price
+        self.update()
+
+    def restate_last_trade(self, position: int, price: int | None) -> None:
+        """Reset the band after a bust or a correction.
+
+        Call `ReferencePrice.restate_last_trade` first, with the same arguments.
+        """
+        counts = self.width_bps is not None and self._reference.confirmation is not AWAITED and position >= self.start
+        self.center = price if counts else None
+        self.update()
+        self.republish()
+
+    def widen(self, position: int) -> None:
+        """Make the band wide until there is a trade at or after a position."""
+        self.center, self.start = None, position
+        self.update()
+
+    def update(self) -> None:
+        """Compute the state and the limits from the reference price and the phase. This releases a held band."""
+        self.changed_symbols[self._symbol] = None
+        if self.center is None or self.width_bps is None or (self.is_in_auction and self.rules.has_wide_band):
+            self.state = WIDE
+            self.lowest, self.highest = self.find_wide_limits()
+        else:
+            self.state = ORDINARY
+            self.lowest, self.highest = find_limits(self.center, self.width_bps)
+
+    def republish(self) -> None:
+        """Have the band published even if it seems unchanged.
+
+        Readers of the tape center the band on the latest trade. That is wrong after a bust, a correction or a scripted
+        fill.
+        """
+        if self.width_bps is not None:
+            self.must_republish = True
+            self.changed_symbols[self._symbol] = None
