@@ -115,14 +115,10 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
     band: BandSnapshot | msgspec.UnsetType = msgspec.UNSET
-<<<<<<< HEAD
     """Omitted if all its fields have their defaults, as they do under the rules of release 1.4.
 
-    That release does not know this field, and must still be able to restore and audit the snapshot.
+    The audit of an old log compares its snapshots with those that release 1.4 wrote, which lack this field.
     """
-=======
-    """Omitted if it has the defaults. Under the rules of release 1.4, a snapshot then equals that release's."""
->>>>>>> s5-release
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

@@ -173,7 +173,7 @@ class RuleHistory:
     has_joining = RuleChange("1.1")
     """Anyone who has a join code can become a participant. Before, only the operator added participants."""
     activation_checks_rules = RuleChange("1.1")
-    """`ordinal activate` refuses a venue whose rules are newer than its own release.
+    """`ordinal admin activate` refuses a venue whose rules are newer than its own release.
 
     Before, it did not check the rules. An upgrade from those rules therefore publishes a FirstReleaseRetired record,
     which stops release 1.0 because it cannot decode it.

@@ -274,8 +274,8 @@ class ServerChooser:
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
             pass  # a survey may ask for a partition that is only in a command's config, and that is not needed
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # A server can keep its config through an upgrade, and one from before release 1.5 permits no sample of a
-            # stream. The request fails, and the process can do without.
+            # A NATS server can keep its config through an upgrade. A config from before release 1.5 does not permit
+            # sampling a stream. The request then fails, and the process works without the sample.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
