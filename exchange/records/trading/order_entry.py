@@ -395,7 +395,7 @@ class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.va
     """A session logged on at `gateway`. Any pending cancel on disconnect for an earlier connection is called off.
 
     - `fencing_token` starts at 1 and increases with each connection of the session.
-    - `instance_id` increases with each start of the gateway.
+    - `instance_id` changes with each start of the gateway.
     - `cancels` turns on cancel on disconnect. The session's orders are then canceled `grace_ticks` base ticks after the
       connection ends, unless a SessionDisconnected says to keep them.
     - `good_till_cancel` is whether GTC orders are canceled too.
@@ -417,7 +417,7 @@ class SessionDisconnected(SessionRecord, frozen=True, tag=Kind.SESSION_DISCONNEC
 
 
 class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
-    """A gateway heartbeat. A higher `instance_id` means a restart, which disconnected the gateway's sessions."""
+    """A gateway heartbeat. A new `instance_id` means a restart, which disconnected the gateway's sessions."""
 
     instance_id: Unsigned
 
