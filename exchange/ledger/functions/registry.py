@@ -36,7 +36,7 @@ _COMPILER_FLAGS = {
     ),
     BuildFault.DISABLED_FEATURE: ("-mcpu=mvp, without -msimd128", "-C target-cpu=mvp, without -C target-feature"),
 }
-"""What helps with clang and with rustc."""
+"""For each BuildFault, the flags to suggest for clang and for rustc."""
 
 
 class FunctionRegistry:
@@ -107,8 +107,8 @@ def validate_function(source: bytes) -> bytes:
     except InvalidFunctionError as error:
         message = str(error)
         if error.__cause__ is not None:
-            # wasmtime's diagnostic depends on the environment, so only this copy of the message includes it.
-            # It is one text, which may end with a backtrace.
+            # Add wasmtime's diagnostic for the function's author, without any backtrace. The diagnostic depends on the
+            # environment, so the message that the transactor stores must not include it.
             diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
             message += f": {diagnostic[:_DIAGNOSTIC_CHARACTERS]}"
         if is_binary and error.build_fault is not None:
