@@ -135,7 +135,7 @@ class Marks:
         self._recent: dict[str, _RecentTrades] = {}
 
     def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
-        """Start an instrument's mark from its trades under the rules of release 1.0, which had no marks."""
+        """Start an instrument's mark from its trades before the rule `publishes_marks`."""
         self._recent[symbol] = _RecentTrades(last_inherited=trades[-1].key)
         self.new_trades[symbol] += trades
 

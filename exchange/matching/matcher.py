@@ -91,7 +91,6 @@ from exchange.records.trading.reference_data import (
     decode_reference_data,
 )
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 VERSION = 18
@@ -99,7 +98,7 @@ VERSION = 18
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
-"""Like operator commands, their records can change the day end, the schedule or an auction's time limit."""
+"""The streams, besides operator commands, whose records can move the day end, the schedule or an auction's end."""
 
 _QUARANTINED = Reject(RejectReason.QUARANTINED)
 
@@ -155,12 +154,18 @@ class Matcher:
         return [name for name, credit in self._market.credit.items() if credit.is_suspended]
 
     def export_cl_ord_ids(self, symbol: str) -> Iterator[ClOrdIdsMoved]:
-        """Yield the ClOrdIDs that must follow a delisted instrument, as one record of any size per participant."""
+        """Yield the ClOrdIDs that a delisted instrument takes along to its new partition.
+
+        There is one record for each participant. Its size is not limited.
+        """
         for participant, ids in self._market.participants.items():
             yield ClOrdIdsMoved(symbol, self._partition, participant, *list_cl_ord_ids(ids, symbol))
 
     def export_positions(self, symbol: str) -> PositionsMoved | None:
-        """Return the positions that must follow an instrument, as one record of any size. None under the 1.0 rules."""
+        """Return the positions that an instrument takes along to its new partition, or None if none are counted.
+
+        The size of the record is not limited.
+        """
         market = self._market
         if market.positions.since is None:
             return None
@@ -174,7 +179,7 @@ class Matcher:
 
     @property
     def blocked_by_band(self) -> dict[str, int]:
-        """The number of rejected participants in each instrument that its band keeps from trading, for inspection."""
+        """The symbols in which the price band blocks trading, each with the number of participants it has rejected."""
         return self.activity.band_rejects.list_blocked(self.instruments, self._tape.now)
 
     def is_in_use(self, symbol: str) -> bool:
@@ -191,7 +196,10 @@ class Matcher:
         return find_violation(self._market)
 
     def reads(self, stream: str) -> bool:
-        """Return True except for the matcher's own output, projections and stream bindings."""
+        """Return whether the matcher reads a stream.
+
+        It reads all except its own output, market data, projections and stream bindings.
+        """
         return stream not in _IGNORED_STREAMS and not stream.startswith(projection.STREAMS)
 
     def apply(
@@ -237,12 +245,13 @@ class Matcher:
         """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
         _write_quarantine_reject(self._market, self._tape, stream, payload)
-        if stream == CREDIT and self._market.rules >= Rules.RELEASE_1_1:
+        if stream == CREDIT and self._market.rules.suspends_budgets:
             for participant in self._credit.list_affected(payload):
                 self._suspend(participant)
             publish_bands(self._market, self._tape)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-            # A replica that did not crash on this tick has already published the heartbeat.
+            # Emit the heartbeat even so. A replica that did not crash on this tick has already published it, and both
+            # replicas must produce the same stream.
             outputs.append(self._acknowledge_tick(stream_position, now))
         return outputs
 
@@ -334,7 +343,7 @@ class Matcher:
         elif isinstance(record, SafeModeSet):
             self._phases.set_safe_mode(record.active)
         self._market.apply_reference_data(record, now)
-        if self._market.positions.since is None and self._market.rules >= Rules.RELEASE_1_1:
+        if self._market.positions.since is None and self._market.rules.counts_positions:
             self._market.positions.start(self._tape.cause, self._market.instruments)
         if isinstance(record, ParticipantSet):
             self._on_participant(record.participant)
@@ -353,7 +362,7 @@ class Matcher:
 
     def _on_command(self, stream: str, payload: bytes) -> None:
         command = decode_operator_command(payload)
-        if command is None or (isinstance(command, CloseOut) and self._market.rules < Rules.RELEASE_1_2):
+        if command is None or (isinstance(command, CloseOut) and not self._market.rules.has_close_outs):
             self._tape.write_input_rejected(stream)
         elif isinstance(command, CloseOut):
             self._apply_due_deadlines()

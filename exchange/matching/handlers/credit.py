@@ -39,7 +39,6 @@ from exchange.records.trading.entities import Participant
 from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import CancelReason
 from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
@@ -53,7 +52,7 @@ _TOO_MANY_PARKED = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} reques
 
 _SUSPENDED = Reject(RejectReason.CREDIT_UNAVAILABLE, "the budgets are suspended until the operator resets them")
 
-_BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Wait(Enum):
@@ -78,18 +77,19 @@ class CreditHandler:
     def check(
         self, participant: str, attributes: OrderAttributes, position: int, replaced: Order | None = None
     ) -> Reject | Wait | None:
-        """Check the funds for a valid request of a credit-checked participant.
+        """Check the funds for a valid order or cancel/replace of a credit-checked participant.
 
-        Return None if it can execute now, MUST_WAIT if the caller must park it, or the reject. It is rejected if the
-        ledger, asked after the request arrived, has no more free funds.
+        Return None if the request can execute now, MUST_WAIT if the caller must park it, or else a reject. A lack of
+        funds leads to a reject only once the ledger has been asked after the request arrived, and has no more free
+        funds.
 
-        `position` is that of the request, and `replaced` the live order that would get these attributes.
+        `position` is the request's log position. For a replace, `replaced` is the live order that it changes.
         """
         credit = self._funds.credit[participant]
         if credit.is_suspended:
             return _SUSPENDED
         if replaced is not None and replaced.keeps_priority(attributes):
-            return None  # it needs no more funds and takes no new place in the book
+            return None  # this replace needs no more funds, and takes no new place in the book
         instrument = self._market.instruments[attributes.symbol]
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
         asset = find_spent_asset(instrument, attributes.side)
@@ -106,10 +106,10 @@ class CreditHandler:
         else:
             least, wanted = self._find_costs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
-            if attributes.side is _BUY and self._market.rules >= _RELEASE_1_1:
+            if attributes.side is _BUY and self._market.rules.carries_all_fee_fractions:
                 overdue = find_overdue_fees(self._market, participant, instrument)
                 least, wanted = least + overdue, None if wanted is None else wanted + overdue
-            if wanted == 0 and self._market.rules >= _RELEASE_1_1:
+            if wanted == 0 and self._market.rules.empty_market_buy_needs_funds:
                 # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
                 wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
@@ -121,19 +121,27 @@ class CreditHandler:
         return None if least <= available else _build_reject(budget, asset, least, available)
 
     def _may_overtake(self, replaced: Order | None, attributes: OrderAttributes) -> bool:
-        """Return whether a request need not wait behind others. A retreat's order would trade at its old price."""
-        return replaced is not None and self._market.rules >= Rules.RELEASE_2_0 and is_retreat(replaced, attributes)
+        """Return whether a request may go ahead of its participant's parked requests.
+
+        Only a retreat may: a cancel/replace that lowers a bid or raises an offer. If it waited, its order could still
+        trade at the price that the member wants to leave.
+        """
+        return (
+            replaced is not None
+            and self._market.rules.retreat_overtakes_waiting_orders
+            and is_retreat(replaced, attributes)
+        )
 
     def must_park_stop(self, order: Order, position: int) -> bool:
         """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""
         participant, attributes = order.participant, order.attributes
         credit, instrument = self._funds.credit.get(participant), self._market.instruments[attributes.symbol]
-        if credit is None or self._market.rules < _RELEASE_1_1:
+        if credit is None or not self._market.rules.triggered_stop_waits_for_funds:
             return False
         if attributes.order_type != STOP or attributes.side is not _BUY or instrument.auction is not None:
-            return False  # its reservation covers all that it can spend now
+            return False  # the stop's reservation covers all that it can spend now
         if instrument.max_price is not None:
-            return False  # it has reserved its worst case
+            return False  # in a collateralized contract, a stop has reserved its worst case
         if credit.parked_stops and order.position != next(iter(credit.parked_stops)):
             return True
         budget, bound = self._funds.find_budget(participant, attributes), order.price or None
@@ -150,10 +158,10 @@ class CreditHandler:
     def _find_needs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int]:
-        """Return two amounts of cash for an order in a collateralized contract: the least and the most that it needs.
+        """Return the least and the most cash that an order in a collateralized contract needs.
 
-        It is rejected without the least. The two differ only for a market order that meets the book at once, because
-        that trades for as long as its cash lasts.
+        The order is rejected if the least is not available. The two amounts differ only for a market order that matches
+        at once, because such an order trades for as long as its cash lasts.
         """
         collateral, instrument = self._funds.collateral, self._market.instruments[attributes.symbol]
         overdue = find_overdue_fees(self._market, participant, instrument)
@@ -182,7 +190,7 @@ class CreditHandler:
     ) -> tuple[int, int | None]:
         """Return the least and the most funds that an order needs.
 
-        It is rejected without the least. The most is None if the order could use any amount.
+        The order is rejected if the least is not available. The most is None if the order could use any amount.
         """
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
@@ -205,12 +213,12 @@ class CreditHandler:
         """Return the most that a market buy could spend, usually its `sweep_cost`. None means that it has no limit."""
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
-        if best_offer is None or highest_offer is None or self._market.rules < _RELEASE_1_1:
+        if best_offer is None or highest_offer is None or not self._market.rules.market_buy_requests_worst_cost:
             return sweep_cost
         has_auctions = bool(instrument.volatility_auction_s)
-        is_offer_through_band = has_auctions and best_offer < instrument.lowest_price
-        if has_auctions and bound is not None and (bound > instrument.highest_price or is_offer_through_band):
-            price = bound  # it may start an auction, in which it reserves at its bound
+        is_offer_through_band = has_auctions and best_offer < instrument.band.lowest
+        if has_auctions and bound is not None and (bound > instrument.band.highest or is_offer_through_band):
+            price = bound  # the order may start an auction, where it would reserve funds at its bound
         elif is_offer_through_band or self._may_pass_offers(participant, attributes):
             price = highest_offer if bound is None else min(bound, highest_offer)
         else:
@@ -221,7 +229,7 @@ class CreditHandler:
         """Return whether self-trade prevention may make a market buy need funds for more than the best offers."""
         prevention = find_prevention(participant, attributes, self._market.self_trade_modes)
         if prevention is not None and find_minimum(attributes):
-            return True  # its whole minimum must be covered at the worst price
+            return True  # the budget must cover the whole FOK or MinQty minimum at the worst price
         if prevention is None or prevention.mode is not SelfTradeMode.CANCEL_OLDEST:
             return False
         own_orders = self._market.participants[participant].group_live_orders()
@@ -238,12 +246,15 @@ class CreditHandler:
         return None
 
     def check_release(self, credit: Credit, parked: ParkedRequest, block: BlockOrders | None) -> Reject | None:
-        """Return a reject if a parked request must fail even with enough funds: it is suspended, blocked or late."""
+        """Return a reject if a parked request must fail even with enough funds.
+
+        That is so if the budgets are suspended, the ledger has blocked the account, or the request has waited too long.
+        """
         if credit.is_suspended:
             return _SUSPENDED
         if block is not None and parked.position <= block.request:
             return Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail)
-        return self.check_wait(parked.time)  # the market may have moved, so funds would come too late
+        return self.check_wait(parked.time)  # after a long wait, the market may have moved
 
     def check_wait(self, since: UtcNs) -> Reject | None:
         """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
@@ -288,12 +299,12 @@ class CreditHandler:
     def reset(self, participant: str) -> None:
         """Start a participant's budgets afresh, here and in the ledger.
 
-        The caller must first suspend a credit-checked participant.
+        If the participant is credit-checked, the caller must `suspend` it first.
         """
         if participant in self._funds.credit:
             self._close_budgets(participant)
             self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
-        else:  # the ledger may have missed the end of its check
+        else:  # the ledger may have missed the BudgetsClosed from when the check was turned off
             self._tape.write_budget_report(BudgetsClosed(participant))
         for instrument in self._market.instruments.values():
             if instrument.max_price is not None and instrument.phase is not TradingPhase.DELISTED:
@@ -301,10 +312,11 @@ class CreditHandler:
 
     @contextmanager
     def bypass_budget(self, participant: str, attributes: OrderAttributes) -> Iterator[None]:
-        """Let a close-out of a blocked participant fill without funds in its budget.
+        """Let the close-out of a blocked participant trade, although its budget is empty.
 
-        The ledger deducts fills only from a budget that it knows, so that is requested first. What the fills add to the
-        budget is returned at once, or the participant could spend it before the ledger has taken the debt from it.
+        Before the order, request a budget of 0, because the ledger deducts fills only from a budget that it knows.
+        After the order, return whatever its fills have added to the budget. The participant could otherwise spend these
+        proceeds before the ledger has used them to pay the debt.
         """
         budget = self._funds.find_budget(participant, attributes)
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
@@ -319,14 +331,20 @@ class CreditHandler:
         self._tape.write_budget_report(PositionReported(participant, symbol, pack_amount(position)))
 
     def follow_position(self, participant: str, symbol: str) -> None:
-        """Reserve a participant's orders again after a bust has changed its position, and request what they lack."""
+        """Recompute a participant's reservation in a contract after a bust or a move has changed its position.
+
+        If the budget no longer covers the reservation, request the difference.
+        """
         credit = self._funds.credit.get(participant)
         if credit is not None and symbol in credit.exposures:
             self._funds.collateral.follow_position(participant, symbol)
             self._request_deficit(participant, self._market.instruments[symbol].quote_asset)
 
     def list_affected(self, payload: bytes) -> list[str]:
-        """Return the checked participants that a quarantined instruction may concern: all, if it is unreadable."""
+        """Return the credit-checked participants that a quarantined ledger instruction may concern.
+
+        If the instruction is unreadable, return all of them.
+        """
         record = try_decode(decode_relayed_effect, payload)
         if isinstance(record, PositionConverted):
             return []  # it changes no budget
@@ -341,7 +359,7 @@ class CreditHandler:
         return ended
 
     def reprice(self, orders: Iterable[Order]) -> None:
-        """Reserve live orders again after their cost has changed, and request any funds that they lack."""
+        """Recompute the reservations of live orders after their cost has changed, and request any missing funds."""
         funds = self._funds
         affected = sorted((each for each in orders if not self._market.is_parked(each)), key=attrgetter("position"))
         if not affected:
@@ -369,7 +387,7 @@ class CreditHandler:
         # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
-                if record.request > credit.blocked_through and self._market.rules >= _RELEASE_1_1:
+                if record.request > credit.blocked_through and self._market.rules.blocks_accounts:
                     credit.granted_since_block[record.asset] = None
                 self._apply_grant(record, credit.budgets[record.asset])
             elif isinstance(record, BlockOrders):
@@ -382,7 +400,7 @@ class CreditHandler:
         return None
 
     def on_tick(self) -> None:
-        """Report the reservations that have changed, and request funds for market buys that cannot wait for them."""
+        """Report changed reservations to the ledger, and request funds in advance for the market buys of auctions."""
         if self._funds.credit:
             for instrument in self._market.instruments.values():
                 auction = instrument.auction
@@ -393,7 +411,9 @@ class CreditHandler:
             budget = credit.budgets[asset]
             self._tape.write_budget_report(BudgetReturned(participant, asset, 0, pack_amount(budget.reserved), 0))
             self._request_deficit(participant, asset)
-            if credit.estimates and not budget.unused:  # a recall has left its market buys nothing for a higher price
+            # A recall has taken the unused budget. Ask for funds again, because the participant's waiting market buys
+            # may cost more than their estimates.
+            if credit.estimates and not budget.unused:
                 self._request(participant, asset, 0)
         self._funds.changed.clear()
 
@@ -452,7 +472,10 @@ class CreditHandler:
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)
 
     def _cancel_collateralized(self, participant: str) -> None:
-        """Cancel the orders in collateralized contracts, which require the check. Parked ones are rejected later."""
+        """Cancel a participant's orders in collateralized contracts, because its credit check is being turned off.
+
+        Its parked orders are rejected later, when they are released.
+        """
         market = self._market
         for _, order in sorted(market.participants[participant].live_positions.items()):
             if market.instruments[order.attributes.symbol].max_price is not None and not market.is_parked(order):

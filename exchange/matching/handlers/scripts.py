@@ -31,7 +31,6 @@ from exchange.records.trading.order_entry import (
     unwrap,
 )
 from exchange.records.trading.reject_reasons import Reject, RejectReason
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.scripts import (
     COUNTERPARTY,
     LATEST_ORDER,
@@ -46,7 +45,7 @@ from exchange.records.trading.trade_tape import CancelReason, pack_notional
 
 
 class ScriptHandler:
-    """Applies a step with the handlers and the executor that serve every other request."""
+    """Applies a sandbox's steps, using the same handlers and executor as ordinary requests."""
 
     def __init__(
         self,
@@ -96,7 +95,7 @@ class ScriptHandler:
         if step.is_rejected and isinstance(request, NewOrder | ChangeRequest):
             self._orders.reject(source, request, Reject(RejectReason.SCRIPTED, step.overrides.decode("latin-1")))
             return
-        if isinstance(request, NewOrder) and self._market.rules >= Rules.RELEASE_1_1:
+        if isinstance(request, NewOrder) and self._market.rules.scripts_know_latest_order:
             self._market.latest_released = self._tape.cause
         self._execute(source, step.request)
 
@@ -149,7 +148,8 @@ class ScriptHandler:
         )
         other = Order(COUNTERPARTY, COUNTERPARTY, b"", self._tape.cause, f"FILL-{self._tape.cause}", terms)
         other.leaves, other.notional = 0, step.price * step.quantity
-        self._market.instruments[terms.symbol].republish_band()  # this trade does not move it
+        # A scripted fill does not move the band, but readers of the tape would assume so.
+        self._market.instruments[terms.symbol].band.republish()
         if target.terminal_status is None:
             self._executor.trade_with(order, other)
             return None
@@ -186,6 +186,6 @@ class ScriptHandler:
             self._amend_totals(order, status)
 
     def _amend_totals(self, order: Order, status: OrdStatus) -> None:
-        """Make status requests show an ended order as it is now, and not as its terminal record has it."""
+        """Store a terminal order's current totals and `status`, so that status requests report them."""
         totals = AmendedTotals(order.cum_qty, pack_notional(order.notional), status)
         self._market.participants[order.participant].amend_terminal_order(order.position, totals)

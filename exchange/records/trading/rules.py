@@ -1,31 +1,318 @@
-"""The rules that a partition's decoders follow (decision 157).
+"""The rules that a partition's decoders follow, and the history of their changes (decision 157).
 
 A release that corrects a rule must still reproduce the output of older logs. Its decoders therefore keep the old rule
 until they read a LimitSet named `rules`, which the venue publishes once every process can read what the new rules
 write. A log without that record follows the rules of release 1.0.
+
+Only the table `RuleHistory` knows which release made which change. Other code asks for a change by its name:
+
+    if market.rules.rejected_replace_reduces_order:
+
+The changes cannot be selected one by one. The log has a single number, which stands for all the changes up to a
+release. docs/internals/decoder-versions.md says how to add one.
 """
 
 from enum import IntEnum
+from typing import Self, overload
 
 RULES = "rules"
 """The name of the LimitSet that selects the rules."""
 
 
-class Rules(IntEnum):
-    """The values of that LimitSet. Each includes the changes of the earlier ones."""
+class RuleChange:
+    """A row of `RuleHistory`: a change of behaviour, and the release whose rules introduced it, such as `1.5`.
+
+    Read from a venue's rules, as in `state.rules.has_news`, it is a bool that says whether they include the change.
+    Read from the class, as in `Rules.has_news`, it is this row.
+    """
+
+    def __init__(self, release: str) -> None:
+        self._release = release
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    @overload
+    def __get__(self, rules: None, owner: type) -> Self: ...
+    @overload
+    def __get__(self, rules: "Rules", owner: type) -> bool: ...
+    def __get__(self, rules: "Rules | None", owner: type) -> Self | bool:
+        if rules is None:
+            return self
+        is_included = rules >= self.since
+        setattr(rules, self._name, is_included)  # like `cached_property`, so that later reads cost no call
+        return is_included
+
+    @property
+    def since(self) -> "Rules":
+        """The earliest rules that include this change."""
+        return Rules["RELEASE_" + self._release.replace(".", "_")]
+
+    @property
+    def requirement(self) -> str:
+        """The error for a request that needs this change; see `Rules.requirement`."""
+        return self.since.requirement
+
+
+class RuleHistory:
+    """Every change of the rules, oldest first. A row never changes once it is released.
+
+    Each row's docstring gives the new behaviour, and then the behaviour under earlier rules. A new key of an entity
+    needs no row, because it is declared with `Since` (`additions.py`).
+    """
+
+    # Release 1.1: the matcher
+
+    carries_all_fee_fractions = RuleChange("1.1")
+    """The fraction of a minor unit in every fee is carried forward, and charged with a later fill.
+
+    Before, a fee was carried forward only if it had been rounded to 0. Other fractions were dropped.
+    """
+    counts_positions = RuleChange("1.1")
+    """The matcher counts each participant's position in each instrument. Before, only the ledger knew positions."""
+    publishes_contract_terms = RuleChange("1.1")
+    """A contract's terms and open interest are published, and its result can be announced before it is paid.
+
+    Before, neither was published, and a result was paid without an announcement.
+    """
+    market_buy_requests_worst_cost = RuleChange("1.1")
+    """A market buy requests funds for the worst price that it can reach.
+
+    That matters if it may skip offers, as with self-trade prevention, or start a volatility auction. Before, it
+    requested only the cost of the best offers in the book.
+    """
+    empty_market_buy_needs_funds = RuleChange("1.1")
+    """A market buy needs some funds even if there are no offers, so that a blocked account's order is rejected.
+
+    Before, such an order needed no funds, and was accepted even from a blocked account.
+    """
+    triggered_stop_waits_for_funds = RuleChange("1.1")
+    """A triggered buy stop waits while the matcher asks the ledger for the funds that it lacks.
+
+    Before, it executed at once, and bought only what the partition's budget covered.
+    """
+    names_partition_shortfall = RuleChange("1.1")
+    """A market order that only the partition's budget cannot cover is canceled with its own reason.
+
+    That reason is `INSUFFICIENT_CREDIT_IN_PARTITION`. Before, the reason was always `INSUFFICIENT_CREDIT`, even if the
+    participant had funds elsewhere.
+    """
+    suspends_budgets = RuleChange("1.1")
+    """Quarantining a record about credit suspends the budgets that it affects, until the operator resets them.
+
+    Before, the budgets stayed in use, although the matcher and the ledger could disagree about them.
+    """
+    scripts_know_latest_order = RuleChange("1.1")
+    """A sandbox's step can refer to the order that was entered last, as `LATEST_ORDER`.
+
+    Before, a step had to give the order's log position.
+    """
+
+    # Release 1.1: the ledger
+
+    blocks_accounts = RuleChange("1.1")
+    """The ledger sends `BlockOrders` for an overdrawn or frozen account, and the matchers cancel its orders.
+
+    Before, a matcher canceled the orders only when a grant said that the account had no free funds.
+    """
+    schedules_submissions = RuleChange("1.1")
+    """A submission that waits for a recall delays only the submissions that depend on it.
+
+    Before, it delayed all later submissions of its stream.
+    """
+    deduplicates_by_operations = RuleChange("1.1")
+    """The size of the deduplication window counts only submitted operations.
+
+    Before, it counted all transactions, including trades.
+    """
+    returned_funds_raise_request = RuleChange("1.1")
+    """If a partition returns funds while its own budget request waits, that request grows by the returned amount.
+
+    Before, the request stayed the same. Two partitions could then recall the same funds from each other until their
+    orders timed out.
+    """
+    recall_waits_while_answered = RuleChange("1.1")
+    """A submission keeps waiting for a recall as long as the partition is still answering earlier recalls.
+
+    Before, the wait timed out after a fixed time, even if the partition was making progress.
+    """
+    tracks_holdings = RuleChange("1.1")
+    """The ledger tracks what each account has paid for its holdings. Before, it kept only the balances."""
+    tracks_last_trades = RuleChange("1.1")
+    """The ledger records the last trade that it has booked from each partition.
+
+    A query can thus wait until a given trade is booked. Before, the ledger did not record this.
+    """
+    tracks_conversions = RuleChange("1.1")
+    """Members are told when their positions in a settled contract are converted to cash.
+
+    For this, the ledger records which symbol partition must deliver these reports. Before, members were not told.
+    """
+    has_submission_options = RuleChange("1.1")
+    """A submission can have options, such as its creation time or a shared reference.
+
+    Before, submissions had no options.
+    """
+    has_forced_operations = RuleChange("1.1")
+    """An operation can be submitted with `force`, which lets it debit a blocked account.
+
+    Before, no operation could be forced.
+    """
+
+    # Release 1.1: market data and the operator
+
+    publishes_marks = RuleChange("1.1")
+    """Market data publishes a mark for each instrument, which valuations use as its price.
+
+    Before, valuations used the last trade price.
+    """
+    publishes_halt_reasons = RuleChange("1.1")
+    """Market data publishes the operator's reason for a halt. Before, the reason was only an internal note."""
+    has_news = RuleChange("1.1")
+    """The operator can send news to members. Before, the venue had no record for news."""
+    has_joining = RuleChange("1.1")
+    """Anyone who has a join code can become a participant. Before, only the operator added participants."""
+    activation_checks_rules = RuleChange("1.1")
+    """`ordinal admin activate` refuses a venue whose rules are newer than its own release.
+
+    Before, it did not check the rules. An upgrade from those rules therefore publishes a FirstReleaseRetired record,
+    which stops release 1.0 because it cannot decode it.
+    """
+
+    # Release 1.2
+
+    max_notional_bounds_worst_cost = RuleChange("1.2")
+    """`max_notional` bounds the most that an order can cost, and a waiting order is checked again before it trades.
+
+    Before, the limit bounded only the order's value at its likely price, and an accepted order was not checked again.
+    """
+    rewording_cancels_orders = RuleChange("1.2")
+    """Changing a contract's description cancels its orders, because they were priced for the old description.
+
+    Before, the orders stayed in the book.
+    """
+    has_close_outs = RuleChange("1.2")
+    """The operator can close out an overdrawn member's position. Before, the matcher rejected that command."""
+    frozen_account_accepts_deposits = RuleChange("1.2")
+    """Funds from outside can arrive in a frozen account. Before, the ledger rejected them."""
+    projection_reports_moves = RuleChange("1.2")
+    """A projection gets an InstrumentMoved record when an instrument moves to another partition.
+
+    Before, the instrument's records just stopped, without a notice.
+    """
+    has_payment_controls = RuleChange("1.2")
+    """The operator can withdraw an announced result, and the log records the delay and any hold of its payment.
+
+    Before, a result could not be withdrawn, and neither the delay nor a hold was recorded.
+    """
+    sends_contract_notices = RuleChange("1.2")
+    """Members get news when a contract's terms or its announced result change.
+
+    Before, the venue sent no news about these changes.
+    """
+    has_instrument_defaults = RuleChange("1.2")
+    """The reference data can hold default settings for new instruments. Before, it had no record for them."""
+
+    # Release 1.3
+
+    looks_up_cl_ord_ids = RuleChange("1.3")
+    """A status request can find an order by its ClOrdID alone.
+
+    Before, the request also had to give the order's symbol and side.
+    """
+    forgets_cl_ord_ids_by_age = RuleChange("1.3")
+    """Matchers receive the limit `remembered_order_days`, and forget ClOrdIDs that are older than that.
+
+    Before, a matcher forgot a ClOrdID only when enough newer ones had followed it.
+    """
+
+    # Release 1.4
+
+    waiting_sale_valued_at_later_bid = RuleChange("1.4")
+    """`max_notional` has a minimum price for a sale that waits for a trigger or an auction.
+
+    A stop is valued at no less than its stop price, and any other such sale at no less than the reference price.
+    Before, these sales were valued like any other: at their limit, or at the best bid if that was higher.
+    """
+    counts_market_order_after_wait = RuleChange("1.4")
+    """A market order that has waited for funds is checked against `max_open_orders` again.
+
+    An auction may have begun meanwhile, in which the order would stay open. Before, the order was checked only when it
+    arrived.
+    """
+    oversized_order_can_be_reduced = RuleChange("1.4")
+    """A cancel/replace may reduce an order even if the new quantity is still above `largest_order`.
+
+    Before, such a replace was rejected.
+    """
+
+    # Release 1.5
+
+    rejected_replace_reduces_order = RuleChange("1.5")
+    """A cancel/replace that is rejected for time or load, as stale or throttled, still reduces or cancels its order.
+
+    Before, a rejected replace always left the order unchanged.
+    """
+    has_wide_band = RuleChange("1.5")
+    """The wide band applies in auctions, and until the first trade after a listing or a halt.
+
+    Before, any price was allowed at those times.
+    """
+    operator_price_moves_band = RuleChange("1.5")
+    """A new `reference_price` from the operator replaces the last trade price as the reference price.
+
+    Before, `reference_price` applied only until the instrument's first trade.
+    """
+    holds_band_during_stops = RuleChange("1.5")
+    """With volatility auctions, the band does not move until an order and the stops that it triggers have executed.
+
+    Before, each trade moved the band.
+    """
+    every_sale_valued_at_reference = RuleChange("1.5")
+    """`max_notional` values every sale outside a collateralized contract at no less than the reference price.
+
+    Before, this minimum applied only to a sale that waited for an auction.
+    """
+    counts_unconverted_positions = RuleChange("1.5")
+    """When a contract is settled, its positions count as cash at once, for overdrafts and budgets.
+
+    Before, a position counted only once the ledger had converted it to cash, which can take several clock ticks.
+    """
+    names_silent_partitions = RuleChange("1.5")
+    """The text of an `INSUFFICIENT_FUNDS` reject names the partitions that have not answered a recall.
+
+    Before, the text did not mention them.
+    """
+
+    # Release 2.0
+
+    replace_rejected_for_state_reduces_order = RuleChange("2.0")
+    """A cancel/replace that is rejected for the market's state or for a limit still reduces or cancels its order.
+
+    Before, only a reject for time or load did so. Any other reject left the order unchanged.
+    """
+    retreat_overtakes_waiting_orders = RuleChange("2.0")
+    """A cancel/replace that lowers a bid or raises an offer goes ahead of the requests that wait for funds.
+
+    It must not add quantity. Before, it waited behind its participant's parked requests, while its order could still
+    trade at the old price.
+    """
+    auction_accepts_post_only = RuleChange("2.0")
+    """An auction accepts post-only orders and their replaces. Before, it rejected them with `WRONG_PHASE`."""
+    publishes_band = RuleChange("2.0")
+    """The price band and the end of an auction are published. Before, the tape had no record of them."""
+
+
+class Rules(RuleHistory, IntEnum):
+    """The values of the LimitSet named `rules`. Each includes the changes of the earlier ones."""
 
     RELEASE_1_0 = 1
     RELEASE_1_1 = 2
     RELEASE_1_2 = 3
-    """docs/reference/formats.md lists what decoders do differently, and the settings that release 1.1 cannot read."""
     RELEASE_1_3 = 4
-    """Checkpoints have a format that release 1.2 cannot read. Matchers look up ClOrdIDs, and forget old ones."""
     RELEASE_1_4 = 5
-    """Matchers apply three limits on orders differently, as docs/reference/formats.md lists."""
     RELEASE_1_5 = 6
-    """A refused replace restricts its order, and the price band measures from the reference price in every phase."""
     RELEASE_2_0 = 7
-    """Any replace that is rejected for the market's state restricts its order, and the price band is published."""
 
     @property
     def release(self) -> str:
@@ -34,9 +321,21 @@ class Rules(IntEnum):
 
     @property
     def requirement(self) -> str:
-        """The error for an input that earlier rules cannot read. It follows the name of the field or the command."""
+        """The error text for an input that needs these rules. The name of the field or command goes before it."""
         steps = "`ordinal status` lists the steps"
         return f"needs the rules of release {self.release}; complete the upgrade first ({steps})"
 
 
+FIRST_RULES = min(Rules)
+"""The rules that apply to a log without a rules record."""
 LATEST_RULES = max(Rules)
+
+
+def find_rules(number: int) -> Rules:
+    """Return the rules that a decoder follows after a LimitSet with this value.
+
+    For a number that this release does not know, return the nearest rules that it does know. A decoder's snapshot must
+    therefore store the number, and not this result. A later release with the same decoder version may restore the
+    snapshot, and must then follow the newer rules.
+    """
+    return Rules(min(max(number, FIRST_RULES), LATEST_RULES))
