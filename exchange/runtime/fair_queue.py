@@ -96,9 +96,9 @@ class PacedQueue:
         return self._queue.count(holder)
 
     @asynccontextmanager
-    async def take_turn(self, holder: str) -> AsyncIterator[None]:
+    async def take_turn(self, holder: str, max_charge_ns: int | None = None) -> AsyncIterator[None]:
         """Wait for a turn, and for the pause that earlier turns require. See `Pacer.take_turn`."""
-        async with self._queue.take_turn(holder), self._pacer.take_turn():
+        async with self._queue.take_turn(holder), self._pacer.take_turn(max_charge_ns=max_charge_ns):
             yield
 
     async def map_slices(

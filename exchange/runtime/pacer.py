@@ -40,10 +40,10 @@ class Pacer:
         self._turn = asyncio.Lock()
 
     @asynccontextmanager
-    async def take_turn(self) -> AsyncIterator[None]:
+    async def take_turn(self, max_charge_ns: int | None = None) -> AsyncIterator[None]:
         """Wait for the earlier turns and the pause that they require, and then run the `async with` block.
 
-        The block's duration is charged. Leaving the block does not yield to the event loop.
+        The block's duration is charged, up to `max_charge_ns`. Leaving the block does not yield to the event loop.
         """
         async with self._turn:
             self._count_idle_time()
@@ -53,7 +53,8 @@ class Pacer:
             try:
                 yield
             finally:
-                self._owed_ns += self._pause_for(self._take_elapsed())
+                elapsed = self._take_elapsed()
+                self._owed_ns += self._pause_for(elapsed if max_charge_ns is None else min(elapsed, max_charge_ns))
 
     @types.coroutine
     def meter(self, work: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
