@@ -1,4 +1,4 @@
-"""The drop-copy config: its reset calendar and other tables, and how a file is merged with its venue profile."""
+"""The tables of the drop-copy config, and the loading of a config file on top of its venue profile."""
 
 import datetime as dt
 import os
@@ -73,9 +73,9 @@ _RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
 
 
 class ResetCalendar(BaseModel):
-    """A reset at a local time on some days of the week.
+    """A weekly schedule of resets: a local time on some days of the week.
 
-    A local time that a daylight saving change skips or repeats uses the UTC offset from before the change.
+    If a daylight saving change skips or repeats that local time, the UTC offset from before the change applies.
     """
 
     model_config = ConfigDict(extra="forbid", frozen=True)
@@ -150,7 +150,7 @@ OutputDirectory = Annotated[Path, AfterValidator(_resolve_output)]
 Name = Annotated[str, Field(pattern=r"^[ -~]+$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 FixFields = dict[Annotated[int, Field(gt=0)], Annotated[Name, Field(coerce_numbers_to_str=True)]]
-"""Values by tag, in the order in which they are sent."""
+"""FIX field values by tag, in the order in which they are sent."""
 
 
 def encode_values(fields: Mapping[int, str]) -> dict[bytes, bytes]:
@@ -226,7 +226,7 @@ class SourceTable(StrictTable):
 
 
 class Probe(StrictTable):
-    """`[profile.probe]`: a request that changes nothing at the venue, and whose answer proves a quiet feed current."""
+    """`[profile.probe]`: a harmless request. The venue's answer proves that a quiet feed is still current."""
 
     msg_type: Literal["H", "AF", "AD"]
     fields: FixFields = {}
@@ -243,13 +243,13 @@ class VenueProfile(StrictTable):
 
     name: str
     exec_ids: Literal["unique", "reused"]
-    """Whether ExecIDs may repeat after a reset, which then starts a trade generation."""
+    """Whether ExecIDs may repeat after a reset. If they may, each reset starts a new trade generation."""
     exec_ids_per_symbol: bool
     """Whether two symbols may use the same ExecID."""
     exec_ids_per_side: bool
     """Whether a buy and a sell may use the same ExecID."""
     unscheduled_resets: tuple[AwareDatetime, ...] = ()
-    """The times besides `reset` at which the venue restarted its sequence numbers and any reused ExecIDs."""
+    """The times of resets outside the `reset` schedule. They restart sequence numbers, and ExecIDs if reused."""
     symbol_tag: Annotated[tuple[PositiveInt, ...], BeforeValidator(_wrap_in_list), Field(min_length=1)]
     """The tags whose values, joined with spaces, name a contract. Only the first is required in a report."""
     contract_tags: tuple[PositiveInt, ...]
@@ -257,9 +257,9 @@ class VenueProfile(StrictTable):
     account_party_role: NonNegativeInt | None = None
     """The PartyRole(452) of the party whose PartyID(448) is the account, or 0 if no party is."""
     cum_qty: Literal["net", "gross", "unchecked"]
-    """Whether the venue's CumQty(14) is net of busts and corrections."""
+    """Whether the venue's CumQty(14) is `net` or `gross` of busts and corrections. `unchecked` turns its check off."""
     fills_may_predate_log: bool
-    """Whether an order's first known report may have a CumQty from before the log began, without a mismatch."""
+    """Whether an order's first known CumQty may include fills from before the log began, without being a mismatch."""
     fill_exec_ids: bool
     """Whether FillExecID(1363) identifies a fill, as ExecID(17) does. Otherwise it only numbers a report's fills."""
     fills_in_status_reports: bool
@@ -275,7 +275,7 @@ class VenueProfile(StrictTable):
     wrapped_reports: bool = False
     """Whether reports arrive in the XmlData(213) of an XMLnonFIX(n) message."""
     pairing: Literal["none", "trade_id", "exec_id"]
-    """What the two halves of a trade share."""
+    """The ID that the two halves of a trade share, by which they are paired."""
     trade_id_tag: int = Field(gt=0)
     both_halves: bool
     """Whether the venue reports both halves of every trade. Otherwise one half alone is complete."""
@@ -288,7 +288,7 @@ class VenueProfile(StrictTable):
     resend_window_s: Seconds | None = None
     """How long the venue keeps each message for resends, if that is limited."""
     no_trading_until: ResetCalendar | None = None
-    """The venue cannot trade from its Logout at a `reset` until the next of these times."""
+    """The end of the no-trading period, which starts with the venue's Logout at a `reset`."""
     header_fields: FixFields = {}
     logon_fields: FixFields = {}
     logon_hook: File | None = None
@@ -358,16 +358,16 @@ def to_nanoseconds(moment: datetime) -> UtcNs:
 
 
 class InstrumentTerms(StrictTable):
-    """`[[instrument]]`: the terms of a symbol from the time `effective` until its next entry."""
+    """`[[instrument]]`: a symbol's terms. They apply from `effective` until the symbol's next entry takes effect."""
 
     symbol: str
-    """A final `*` stands for any ending. The longest match applies."""
+    """The symbol, or a prefix followed by `*`. The longest match applies."""
     effective: AwareDatetime = _UNIX_EPOCH
     multiplier: Decimal = Field(default=Decimal(1), gt=0)
     fee_rate: Decimal = Decimal(0)
-    """A fraction of the fill's absolute value; negative for a rebate."""
+    """The fee, as a fraction of a fill's absolute value. It is negative for a rebate."""
     open_positions: Literal["keep_price", "keep_cost"] | None = None
-    """What a position keeps if it is open when this entry changes the multiplier. Without it, booking stops."""
+    """Whether an open position keeps its price or its cost when the multiplier changes. If unset, booking stops."""
 
     @property
     def effective_at(self) -> UtcNs:
@@ -382,7 +382,7 @@ class Booking(StrictTable):
     """The account of a fill without Account(1)."""
     placeholder_account: Name = "UNMATCHED"
     accounts: tuple[Name, ...] = ()
-    """The member's accounts. They select its sides of a two-sided TradeCaptureReport."""
+    """The member's accounts. In a TradeCaptureReport with two sides, only the sides of these accounts are booked."""
     fees: Literal["reported", "configured"] = "reported"
     """Whether a fee that the venue reports takes precedence over the instrument's `fee_rate`."""
 
@@ -497,9 +497,9 @@ def _describe(problem: Mapping[str, Any]) -> str:
         return f"{key}: no such key; allowed: {', '.join(_table_at(location[:-1]).model_fields)}"
     if problem["type"] == "missing":
         return f"{key}: missing; it is required"
-    # These two phrases are pydantic's, which has them in the messages of many types of error.
+    # Reword two phrases that pydantic puts in many of its messages.
     message: str = problem["msg"].removeprefix("Value error, ").replace("Input should be", "expected")
-    # A table may contain the password.
+    # Do not quote the password, or a table that may contain it.
     if isinstance(problem["input"], dict | list) or key == "source.password":
         return f"{key}: {message}" if key else message
     return f'{key}: "{problem["input"]}" is not allowed; {message}'

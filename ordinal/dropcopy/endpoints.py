@@ -1,6 +1,7 @@
-"""The HTTP endpoints and Prometheus metrics. Health comes from the database, so each process reports on all components.
+"""The ingester's HTTP endpoints and Prometheus metrics.
 
-Metric labels never come from traffic.
+Health is read from the database, so each process reports on all components. No metric label takes its value from a
+message, so the number of series is bounded.
 """
 
 import asyncio
@@ -100,7 +101,7 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
     try:
         listening = bind_tcp(*address, _LIMITS)
     except OSError as error:
-        # Python appends the address to the system's text, and has no field without it.
+        # Python appends the address to the system's error text. Cut it off, because the message already has it.
         reason = str(error.strerror).partition(" (while")[0].lower()
         problem = f"monitoring.http: cannot listen on {address}: {reason}"
         if is_temporary(error):
@@ -118,7 +119,8 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
 
 def _describe_site(monitoring: Monitoring) -> Site:
     host, names = monitoring.http.host, monitoring.http_hosts
-    # An order management system on another machine may use any name, and would treat a 403 as a closed gate.
+    # On a non-loopback address, accept any Host header unless the config lists names. A remote order management system
+    # may use any name, and would take a 403 for a closed order gate.
     if not names and not _is_loopback(host):
         names = (ANY_HOST,)
     return Site(
@@ -167,7 +169,8 @@ def render_metrics(health: IngestionHealth) -> bytes:
     for check in checks:
         if check.code:
             problem.labels(check.name, check.code).set(1)
-    # The database has no row for a consumer that has never run, and keeps that of one that is no longer enabled.
+    # Take the consumers' names from the checks. The database lacks a row for a consumer that has never run, and still
+    # has one for a consumer that was disabled.
     stored = {consumer.name: consumer for consumer in health.consumers}
     names = [check.name for check in checks if check.name not in ("source", "database", "installation")]
     consumers = [stored.get(name, ConsumerFacts(name)) for name in names]

@@ -4,7 +4,7 @@
 class IngestionError(Exception):
     """The requested action could not be completed. The message includes the remedy.
 
-    With the `key` of the config that the problem concerns, the message begins with that key.
+    If the problem concerns a config key, pass it as `key`. The message then begins with it.
     """
 
     def __init__(self, problem: str, key: str = "") -> None:

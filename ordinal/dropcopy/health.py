@@ -1,6 +1,7 @@
-"""Health, as a pure function of the time and of facts in the database (docs/drop-copy/health.md).
+"""Computes health as a pure function of the time and a snapshot of the database (docs/drop-copy/health.md).
 
-`database/schema.py` describes the facts. An operator's confirmation of a quiet feed is one of them.
+`database/schema.py` describes the columns. This module also records an operator's confirmation that a quiet feed is
+current.
 """
 
 from dataclasses import dataclass, fields, replace
@@ -24,7 +25,7 @@ from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 MAX_HOLES = 100
 
 PROCESS_TIMEOUT_S = 10
-"""The recorder and the consumers report every second. After this long without a report, they count as down."""
+"""The seconds of silence after which the recorder or a consumer counts as down. Each updates its row every second."""
 
 
 @dataclass(frozen=True)
@@ -174,7 +175,7 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Ingestion
 
 
 def add_changed_files(health: IngestionHealth, change: str) -> IngestionHealth:
-    """Add that this process's installed files have changed, if they have. That does not close the order gate."""
+    """Add a FILES_CHANGED check if this process's installed files have changed. It does not close the order gate."""
     if not change:
         return health
     reason = f"{change}; restart this process, or install its release again"
@@ -278,7 +279,8 @@ def _find_resend_window(profile: VenueProfile, in_sync_at: UtcNs, now: UtcNs) ->
 
 
 def _is_recent(time: UtcNs | None, limit_s: float, now: UtcNs) -> bool:
-    # After the clock steps back, a dead process's last report lies in the future.
+    # A time far in the future is not recent either. After the clock steps back, a dead process would otherwise look
+    # alive.
     return time is not None and -min(limit_s, PROCESS_TIMEOUT_S) * SECOND_NS <= now - time <= limit_s * SECOND_NS
 
 
@@ -288,10 +290,10 @@ def _age_s(time: UtcNs | None, now: UtcNs) -> float | None:
 
 def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
     source, holes = facts.source, facts.holes
-    # An unrecoverable hole explains why no replay closes the ones before it.
+    # Prefer to show an unrecoverable hole, because it explains why the earlier holes are still open.
     hole = next((hole for hole in holes if hole.kind == "unrecoverable"), holes[0])
     description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
-    if hole.loss is LossKind.ALL_DATA:  # its detail has the only remedy
+    if hole.loss is LossKind.ALL_DATA:  # its detail already names the only remedy
         return description
     accept = format_accept_loss(f"--hole {hole.id}")
     if hole.loss is LossKind.LATEST_RECORDS:
@@ -337,9 +339,10 @@ def _describe_staleness(current_at: UtcNs | None, limit_s: float, now: UtcNs) ->
 
 
 def confirm_current(database: Database, config: DropCopyConfig, who: str, why: str, now: UtcNs) -> None:
-    """Record evidence as of `now`. The recorder adopts it within a second.
+    """Record an operator's confirmation that a quiet feed is current at `now`.
 
-    Raises IngestionError if the source has a problem other than old evidence, or has feed heartbeats.
+    The recorder adopts it within a second. Raises IngestionError if the source has any problem besides being stale, or
+    if it has feed heartbeats.
     """
     if config.profile.feed_heartbeats:
         raise IngestionError(

@@ -1,4 +1,4 @@
-"""Tries a config on a plain FIX log, in a scratch database.
+"""Tests a config by booking a plain FIX log file into a scratch database.
 
 The messages may be surrounded by any text, and their BodyLength and CheckSum need not be right.
 """
@@ -38,7 +38,10 @@ MAX_GAPS = 100
 _LONGEST_TIMEOUT_NS = 7 * DAY_NS
 _HEADER_FIELD = re.compile(rb"\x01(35|34|49|56|52|43|36|123|141)=([^\x01]*)")
 _VARYING = re.compile(r"(?<=ExecID )\S+|(?<![\w('])(?<!= )-?\d[\d.]*")
-"""What differs between two stops with one cause. Tags in parentheses, quoted values and settings are part of it."""
+"""Matches the ExecIDs and numbers in a stop's detail. Without them, stops with the same cause compare equal.
+
+Tags in parentheses, quoted values and the values of settings do not match, because they identify the cause.
+"""
 
 
 class LoggedMessage(NamedTuple):
@@ -79,13 +82,13 @@ def _find_end(text: bytes, at: int, delimiter: bytes) -> tuple[int, bool]:
         if not found["length"]:
             return found.start(), False
         at = end = found.end()
-        # A data field may hold a whole message. Each `^A` in it stands for one byte.
+        # Skip a data field by its length, because it may hold a whole message. Each `^A` in it counts as one byte.
         if delimiter == b"^A":
             for _ in range(min(int(found["length"]), limit - at)):
                 end += 2 if text.startswith(delimiter, end) else 1
         else:
             end += int(found["length"])
-        if text.startswith(delimiter, end):  # otherwise the length is wrong, and must not hide further messages
+        if text.startswith(delimiter, end):  # ignore a wrong length, which could skip over later messages
             at = end
     return limit, False
 
@@ -112,7 +115,7 @@ class StopGroup:
 
 @dataclass
 class SeqNumGap:
-    """MsgSeqNums that the file has nowhere, first noticed at `line`."""
+    """A range of MsgSeqNums that is missing from the file. `line` is where the gap was first noticed."""
 
     line: int
     first_seq_num: int
@@ -124,7 +127,7 @@ class LogCheck:
     """The document of `check --json`."""
 
     messages: int = 0
-    """The venue's messages on the configured session."""
+    """The number of messages from the venue on the configured session."""
     other_messages: int = 0
     positions: list[PositionRow] = field(default_factory=list)
     stopped_messages: int = 0
@@ -172,17 +175,19 @@ class _Trial:
         self._comp_ids = config.source.target_comp_id.encode(), config.source.sender_comp_id.encode()
         self._rows: list[LogRow] = []
         self._lines: dict[int, int] = {}
-        """The line of each waiting row, by its position."""
+        """The line number of each row in `_rows`, by its position."""
         self._page_rows = PAGE_ROWS
         self._groups: dict[tuple[str, str], StopGroup] = {}
         self._next_seq_num: int | None = None
         self._epoch_start = 0
-        """The index of the first gap that a resend can still fill."""
+        """The index in `result.gaps` of the first gap since the last sequence reset. A resend cannot fill older gaps.
+        """
         self.result = LogCheck()
         self.other_session = ""
 
     def add(self, message: LoggedMessage) -> None:
-        header = dict(reversed(_HEADER_FIELD.findall(message.raw)))  # not those of a message in a data field
+        # the first value wins: a data field may hold a message
+        header = dict(reversed(_HEADER_FIELD.findall(message.raw)))
         sender, target = header.get(Tag.SENDER_COMP_ID), header.get(Tag.TARGET_COMP_ID)
         if (sender, target) != self._comp_ids and (message.is_complete or (sender and target)):
             self.result.other_messages += 1
@@ -216,7 +221,7 @@ class _Trial:
 
     def finish(self) -> LogCheck:
         self._book_rows()
-        # Judge the books as a live, idle pipeline would after every timeout.
+        # Assess health as if the ingester were running and idle, and every timeout had expired.
         now, end = self._now + _LONGEST_TIMEOUT_NS, self.result.messages
         times = {"updated_at": now, "current_at": now}
         with self._scratch.write() as connection:
@@ -225,7 +230,8 @@ class _Trial:
             sweep_all(self._consumer, connection, now)
             self.result.positions = read_positions(connection, self._config)
             facts = read_facts(connection)
-        # Health gives one reason per component, and an unmatched amendment hides the others.
+        # Health gives only one reason per component, and an unmatched amendment hides the others. So assess it a second
+        # time without the amendment.
         variants = (facts, replace(facts, pending_amendment=None)) if facts.pending_amendment else (facts,)
         for variant in variants:
             checks = assess_health(variant, self._config, now).checks
@@ -234,7 +240,7 @@ class _Trial:
         return self.result
 
     def _book_rows(self) -> None:
-        """Book the waiting rows. Pages shrink after a stop, so that many stops do not repeat much work."""
+        """Book the buffered rows. A stop rolls back its whole page, so pages shrink after a stop and then grow again."""
         rows, size = self._rows, self._page_rows
         while page := rows[:size]:
             try:

@@ -23,7 +23,7 @@ from ordinal.dropcopy.recorder.logon import LogonBuilder
 from ordinal.dropcopy.recorder.recorder import run_recorder, wait_for_stop
 
 TRADES_POLL_S = 0.05
-REPORTING_POLL_S = 1.0  # each page rewrites a file
+REPORTING_POLL_S = 1.0  # longer, because each page rewrites a whole file
 MIN_BACKOFF_S = 0.1
 MAX_BACKOFF_S = 2.0
 _YOUNG_OBJECTS = 50_000
@@ -31,7 +31,7 @@ _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _log = logging.getLogger(__name__)
 
 Role = Callable[[RoleLock, asyncio.Event], Awaitable[None]]
-"""Works under a lock until the event is set."""
+"""The main function of the recorder or a consumer. It holds the given lock, and runs until the event is set."""
 
 
 def create_role(name: str, config: DropCopyConfig) -> Role:
@@ -57,10 +57,12 @@ async def run_consumer(consumer: Consumer, poll_s: float, lock: RoleLock, stop: 
 
 async def run_until_signal(config: DropCopyConfig, roles: Mapping[str, Role], http: bool) -> None:
     """Run the service until SIGINT or SIGTERM. A second signal ends the process at once, which loses nothing."""
-    # A page holds many objects without cycles. At the default threshold, the collector would scan them many times.
+    # Run the garbage collector less often. A page holds many objects without cycles, which it would scan many times at
+    # the default threshold.
     gc.freeze()
     gc.set_threshold(_YOUNG_OBJECTS)
-    # After each reply from the database, a thread waits this long for the GIL if another is busy. The default is 5 ms.
+    # Shorten the GIL switch interval from its default of 5 ms. A thread waits that long after each reply from the
+    # database if another thread is busy.
     sys.setswitchinterval(0.001)
     stop = asyncio.Event()
 
@@ -94,7 +96,8 @@ async def run_service(config: DropCopyConfig, roles: Mapping[str, Role], http: b
         try:
             await asyncio.gather(*map(asyncio.shield, tasks))
         finally:
-            # Cancelling a task would release its lock while a thread still uses the connection.
+            # Ask the tasks to stop instead of cancelling them. Cancelling would release a role's lock while a thread
+            # still uses the connection.
             stop.set()
             await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -121,7 +124,8 @@ async def _supervise(database: Database, identity: str, name: str, role: Role, s
         except InvalidInputError:
             raise
         except Exception as error:
-            # The first attempts allow for a killed predecessor, whose lock PostgreSQL releases a moment later.
+            # At start-up, give up on a held lock only after several retries. The holder may be a process that was just
+            # killed, whose lock PostgreSQL releases a moment later.
             if isinstance(error, RoleLockError) and not has_run and backoff_s == MAX_BACKOFF_S:
                 raise
             if started and time.monotonic() - started > MAX_BACKOFF_S:

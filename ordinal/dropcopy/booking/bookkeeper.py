@@ -1,4 +1,9 @@
-"""Decides what each report changes in the fill journal. The result does not depend on the order of arrival."""
+"""Decides what each report changes in the fill journal.
+
+The books must not depend on the order in which reports arrive. A duplicate therefore adds any details that the first
+report lacked, and a bust or correction that arrives before its fill waits as `pending`. `JournalEntry` defines the
+terms report, amendment and dependent.
+"""
 
 from decimal import Decimal, localcontext
 
@@ -30,10 +35,11 @@ from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 
 _ASK_VENUE = "ask the venue which is right"
 _MAX_CANDIDATES = 1000
+"""The most fills without an OrderID that `match_clearing_records` considers for one order."""
 
 
 class Bookkeeper:
-    """Books reports into a journal that has loaded their related entries."""
+    """Books reports into a journal. Call `Journal.load_related` with the reports first."""
 
     def __init__(self, journal: Journal, rules: BookingRules) -> None:
         self._journal, self._rules, self._orders = journal, rules, journal.orders
@@ -46,7 +52,8 @@ class Bookkeeper:
                 results = [self.book(replace(it, log_position=report.log_position), received_at) for it in entries]
                 return any(results)
             if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
-                if report.ref_exec_id:  # it ends a FillsGrp, and an amendment may have waited for the whole report
+                # This status follows the fills of a FillsGrp. An amendment that names their report can be applied now.
+                if report.ref_exec_id:
                     self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
                 self._orders.add_status(report, report.quantity)
                 return True
@@ -61,7 +68,7 @@ class Bookkeeper:
             return True
 
     def _choose_entries(self, report: JournalEntry, group: FillGroup) -> list[JournalEntry]:
-        """Return the entries of a report with a FillsGrp: its listed fills, or else what it says without them."""
+        """Return the entries to book for a report with a FillsGrp: its listed fills, or the report as a whole."""
         known = [self._journal.by_identity.get(self._rules.identify(fill)) for fill in group.fills]
         if report.action == "correction":
             self._check_other_fills(report, group, known)
@@ -72,14 +79,16 @@ class Bookkeeper:
                 entry.transact_time = entry.transact_time or report.transact_time
             return without_group
         report_id = group.fills[0].ref_exec_id
-        # The fees belong to the fills that this report is the first to list.
+        # The report's fees are divided only among the fills that no other report has listed before.
         charged = [
             fill
             for fill, entry in zip(group.fills, known, strict=True)
             if entry is None or (report_id and entry.ref_exec_id == report_id)
         ]
         if not charged and any(entry.action == "fill" for entry in without_group or ()):
-            charged = group.fills  # a later report has listed them first, so the fees must agree
+            # A later report arrived first and listed all these fills. Charge them anyway, so that the duplicate check
+            # compares the fees.
+            charged = group.fills
         if charged and (fees := group.read_fees(sum_quantities(charged))) is not None:
             for fill, share in zip(charged, split_fees(fees, charged), strict=True):
                 fill.reported_fee = share
@@ -92,14 +101,16 @@ class Bookkeeper:
         known: list[JournalEntry | None],
         without_group: list[JournalEntry],
     ) -> bool:
-        """Return whether a group has to be booked fill by fill. `known` has the journal's entry for each of its IDs.
+        """Return whether a FillsGrp must be booked fill by fill, instead of as the report's LastQty.
 
-        An unknown ID does not prove that a fill is new, because the journal may have it under its report's ExecID.
+        `known` has the journal's entry for each listed fill, or None if its FillExecID is unknown. An unknown
+        FillExecID does not prove that the fill is new: the fill may be booked under the ExecID of an earlier report.
+        The order's CumQty then decides. Raises BookingError if nothing does.
         """
         pairs = list(zip(group.fills, known, strict=True))
         repeated = [entry for fill, entry in pairs if entry and entry.ref_exec_id and not list_differences(entry, fill)]
         if any(entry.ref_exec_id == group.fills[0].ref_exec_id for entry in repeated):
-            return True  # the report was booked so before
+            return True  # this report has already been booked fill by fill
         total, new = sum_quantities(group.fills), sum_quantities([fill for fill, entry in pairs if entry is None])
         last_qty = sum_quantities([entry for entry in without_group if entry.action == "fill"])
         is_booked = any(self._rules.identify(entry) in self._journal.by_identity for entry in without_group)
@@ -113,7 +124,8 @@ class Bookkeeper:
             if group.is_itemized:
                 return unexplained < total
             is_first = order.first_time is not None and report.transact_time < order.first_time
-            # A group that exceeds CumQty is booked, so that a LastQty that fits does not hide the contradiction.
+            # A group whose total exceeds CumQty is booked too, so that the CumQty check reports the contradiction.
+            # Booking only a plausible LastQty would hide it.
             return not is_booked and (new <= unexplained or is_first or total > report.cum_qty + order.removed)
         has_other_fills = order is None or order.booked > total - new
         is_clear = new <= last_qty or not has_other_fills or not self._rules.profile.fill_exec_ids
@@ -125,7 +137,10 @@ class Bookkeeper:
         )
 
     def _check_other_fills(self, correction: JournalEntry, group: FillGroup, known: list[JournalEntry | None]) -> None:
-        """Raise BookingError if a correction of one fill also gives new values for others, which would be lost."""
+        """Raise BookingError if the FillsGrp of a correction also changes fills other than the corrected one.
+
+        A correction is applied to one fill only, so the changes to the other fills would be lost.
+        """
         if self._rules.identify(correction) in self._journal.by_identity:
             return
         for fill, entry in zip(group.fills, known, strict=True):
@@ -138,7 +153,10 @@ class Bookkeeper:
                 )
 
     def _is_booked_in_other_form(self, report: JournalEntry) -> bool:
-        """Return whether a report was booked from a FillsGrp that it now lacks. Raise BookingError if it differs."""
+        """Return whether a report without a FillsGrp duplicates a report that was booked from its FillsGrp.
+
+        Raises BookingError if the duplicate contradicts the booked fills.
+        """
         if not (fills := self._journal.find_group(report)):
             return False
         fees = [fill.reported_fee for fill in fills if fill.reported_fee is not None]
@@ -181,12 +199,15 @@ class Bookkeeper:
             raise BookingError(f"account {report.account} is reserved; change booking.placeholder_account")
 
     def _find_account(self, fill: JournalEntry) -> str:
-        """Return the account of a fill that reports none: that of its order's earlier reports, or the default."""
+        """Return the account for a fill that names none: the account of its order's earlier reports, or the default."""
         order = self._orders.find(fill, fill.order_id)
         return order.account if order and order.account else self._rules.booking.default_account
 
     def _is_new_fill(self, report: JournalEntry) -> bool:
-        """Return whether a status report's LastQty must be booked. Raise BookingError if the profile forbids it."""
+        """Return whether the LastQty of a status report is a new fill, and not a repeat of a booked one.
+
+        Raises BookingError if the fill is new, but the profile says that status reports carry no new fills.
+        """
         if not report.may_repeat_fill or self._rules.identify(report) in self._journal.by_identity:
             return False
         order, cum_qty = self._orders.find(report, report.order_id), report.cum_qty
@@ -195,7 +216,8 @@ class Bookkeeper:
                 return True
             if order.is_restarted and cum_qty <= order.first_qty:
                 return False
-            if order.find_shortfall():  # any earlier fill may be the missing one
+            # The order lacks a fill, and this may be it. Only the fill at the highest CumQty counts as a repeat.
+            if order.find_shortfall():
                 return cum_qty != order.highest_qty
             repeats_booked_fill = report.quantity <= cum_qty - order.earlier_qty <= order.booked
             return not repeats_booked_fill
@@ -207,11 +229,15 @@ class Bookkeeper:
         return False
 
     def match_clearing_records(self, order: OrderTotals) -> None:
-        """Assign to an order that lacks fills the clearing records that fit it and name no order."""
+        """Explain an order's missing quantity with fills that were booked from clearing records without an OrderID.
+
+        A fill is assigned to the order if its symbol, side, account, time and quantity fit.
+        """
         with localcontext(EXACT):
             if order.first_time is None or (shortfall := order.find_shortfall()) <= 0:
                 return
-            # An earlier record may belong to any order. The margin allows for a file with times in whole seconds.
+            # Search only between the order's first and last reports, because a fill at another time may belong to any
+            # order. The margin of a second allows for a file with times in whole seconds.
             since, until = (
                 order.first_time - SECOND_NS,
                 min(max(order.first_time, order.last_time) + SECOND_NS, 2**63 - 1),
@@ -219,7 +245,7 @@ class Bookkeeper:
             fills = self._journal.load_fills_without_order(order.symbol, order.side, since, until, _MAX_CANDIDATES)
             fills = [fill for fill in fills if order.account in ("", fill.account)]
             for fill in sorted(fills, key=lambda fill: fill.quantity != shortfall):
-                # A busted fill explains a CumQty from before the bust.
+                # A busted fill counts with its original quantity, because a CumQty from before the bust includes it.
                 if (self._find_quantity(fill) or fill.quantity) <= order.find_shortfall():
                     order = self._assign_order(fill, order.order_id) or order
 
@@ -237,7 +263,10 @@ class Bookkeeper:
         self._derive_state(fill)
 
     def _merge_duplicate(self, known: JournalEntry, report: JournalEntry, received_at: UtcNs) -> None:
-        """Keep the details that only the duplicate has, as if it had arrived first."""
+        """Copy into the known entry any details that only its duplicate has, such as a fee or a more precise time.
+
+        Raises BookingError if the duplicate contradicts the known entry.
+        """
         if differences := list_differences(known, report):
             remedy = f"{_ASK_VENUE}, or {FILL_ID_REMEDY}" if report.is_listed else _ASK_VENUE
             raise BookingError(f"ExecID {report.exec_id}: {'; '.join(differences)}; {remedy}", CONFLICTING_DUPLICATE)
@@ -262,7 +291,10 @@ class Bookkeeper:
                 self._derive_state(self._journal.load_fill(known))
 
     def _count_duplicate(self, known: JournalEntry, report: JournalEntry) -> None:
-        """Let the order learn from a duplicate. The report of a reconciled fill is the first to give its CumQty."""
+        """Update an order's totals with the OrderID and CumQty of a duplicate fill.
+
+        These may be new: a fill that was booked from a clearing record has no CumQty until its FIX report arrives.
+        """
         if known.action == "fill" and report.order_id and report.order_id != known.order_id:
             self._assign_order(known, report.order_id, report)
         elif report.cum_qty != known.cum_qty and known.action == "fill":
@@ -271,7 +303,10 @@ class Bookkeeper:
     def _assign_order(
         self, fill: JournalEntry, order_id: str, report: JournalEntry | None = None
     ) -> OrderTotals | None:
-        """Move a fill to the order that a later report names, or whose CumQty it explains. Return that order."""
+        """Move a fill's quantity to the order `order_id`, and return that order's totals.
+
+        Either a later report has named the order, or the fill explains a quantity that the order lacks.
+        """
         quantity = self._find_quantity(fill)
         self._orders.add_trade(replace(fill, cum_qty=None), fill.order_id, -quantity, is_exact=False)
         self._orders.add_trade(report or fill, order_id, quantity, is_exact=fill.is_in_force)
@@ -313,7 +348,7 @@ class Bookkeeper:
             fill.pairing, fill.waiting_since = "waiting", received_at
 
     def _attach(self, amendments: list[JournalEntry]) -> None:
-        """Apply the pending amendments whose fill is known, and then those that waited for them."""
+        """Apply each pending amendment whose fill is known, followed by any amendments of that amendment."""
         remaining = list(amendments)
         while remaining:
             amendment = remaining.pop()
@@ -331,10 +366,14 @@ class Bookkeeper:
                 remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
 
     def _split(self, amendment: JournalEntry) -> JournalEntry | None:
-        """Return the target of an amendment that names a report with a FillsGrp, or None if it has to wait.
+        """Return the fill to amend if an amendment names a report with a FillsGrp, or None if it must stay pending.
 
-        A bust of several fills gets an entry for each of the others. It might mean only the report's LastQty, so it is
-        applied only if its CumQty will show that. A correction of several fills does not say what each becomes.
+        If the report was booked as one fill, that fill is the target. If it was booked as several:
+
+        - A bust removes them all. This method busts all but the last fill with entries of their own, and returns the
+          last. The venue might have meant only the report's LastQty, so the bust must have a net CumQty, which would
+          reveal that mistake.
+        - A correction stays pending, because it does not say what each of the fills becomes.
         """
         fills = [
             fill
@@ -355,10 +394,11 @@ class Bookkeeper:
         return last
 
     def _count_amendment(self, amendment: JournalEntry, fill: JournalEntry, change: Decimal, is_exact: bool) -> None:
-        # After a replace, the fill's CumQty may continue under another OrderID. A clearing file has its own OrderIDs.
+        # Count the amendment under its own OrderID, because a replace may have given the order a new one since the
+        # fill. Ignore the OrderID of a clearing record, because a clearing file may number orders differently.
         order_id = amendment.order_id if amendment.log_position else None
         report = replace(amendment, may_inherit_cum_qty=order_id not in (None, fill.order_id))
-        if is_same_time(amendment.transact_time, fill.transact_time):  # it repeats the time of the trade
+        if is_same_time(amendment.transact_time, fill.transact_time):  # the trade's time, not the amendment's
             report.is_time_estimated = True
         self._orders.add_trade(report, order_id or fill.order_id, change, is_exact)
 
@@ -381,7 +421,7 @@ class Bookkeeper:
         raise BookingError(detail, CONFLICTING_AMENDMENT)
 
     def _derive_state(self, fill: JournalEntry) -> None:
-        """Derive the status, place and value of a fill and its dependents from their reports."""
+        """Recompute the status, sort key and amounts of a fill and its dependents, from all their reports."""
         entries = [fill, *self._journal.load_dependents(fill)]
         versions = {entry.exec_id: entry for entry in entries if entry.action in ("fill", "correction")}
         latest = _find_latest(list(versions.values()), fill)
@@ -415,7 +455,11 @@ class Bookkeeper:
 
 
 def _find_latest(versions: list[JournalEntry], fill: JournalEntry) -> JournalEntry:
-    """Return the version of a fill that applies. Raise BookingError if neither references nor times decide."""
+    """Return the current version of a fill: the fill itself, or its latest correction.
+
+    A version that another correction names is superseded. Among the rest, the latest TransactTime wins. Raises
+    BookingError if two different corrections tie.
+    """
     # A correction may name a fill by the ExecID of the report that listed it.
     references = (entry.ref_exec_id for entry in versions if entry is not fill)
     corrected = {fill.exec_id if reference == fill.ref_exec_id else reference for reference in references}
@@ -433,7 +477,10 @@ def _is_later(time: UtcNs, other: int) -> bool:
 
 
 def _rank_time(report: JournalEntry) -> tuple[bool, int]:
-    """Rank the most precise TransactTime first, and then the earliest SendingTime."""
+    """Return a key that is lowest for the duplicate with the best time.
+
+    Exact times come first, the most precise one first. Estimated times follow, the earliest one first.
+    """
     time = report.transact_time
     return report.is_time_estimated, time if report.is_time_estimated else infer_resolution_ns(time)
 

@@ -38,7 +38,11 @@ _OPTIONAL = (
     "function_fee",
     "function_fee_base",
 )
-"""The last two, from Ordinal's trade file, are not compared: no drop copy has the fees of ledger functions."""
+"""The optional columns of a clearing file.
+
+Ordinal's trade file has `function_fee` and `function_fee_base`. They are accepted but ignored, because a drop copy does
+not report the fees that ledger functions charge.
+"""
 _ACTIONS: dict[str, Action] = {
     "": "fill",
     "fill": "fill",
@@ -56,7 +60,7 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
     """Yield each record with its line number and columns. Raise InvalidInputError at the first invalid line."""
     line = 1
     try:
-        # Latin-1, as for FIX messages, so that equal bytes are equal identifiers.
+        # FIX messages are decoded as Latin-1 too, so an identifier with the same bytes compares equal.
         with path.open(encoding="latin-1", newline="") as file:
             if file.read(3) != "\xef\xbb\xbf":  # spreadsheets write a byte order mark
                 file.seek(0)
@@ -69,7 +73,8 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
                 line = reader.line_num
                 if len(values) != len(header):
                     raise BookingError(f"found {len(values)} values; expected {len(header)}")
-                stripped = (value.strip(" \t") for value in values)  # Latin-1's other spaces occur within UTF-8
+                # A plain strip() would also remove the bytes 0x85 and 0xA0, which may be part of a UTF-8 character.
+                stripped = (value.strip(" \t") for value in values)
                 columns = dict(zip(header, stripped, strict=True))
                 yield line, parse_record(columns, config), columns
     except BookingError as error:
@@ -129,7 +134,10 @@ def _parse_settlement(record: dict[str, str]) -> JournalEntry:
 
 
 def _read_account(record: dict[str, str]) -> str:
-    """Return the account as FIX reports it. `account_hex` has the bytes of one that a CSV cell does not preserve."""
+    """Return the account as FIX reports it.
+
+    A CSV cell cannot hold every account unchanged. The column `account_hex` then has its bytes, and takes precedence.
+    """
     if not (text := record.get("account_hex")):
         return record["account"]
     if not (match := _HEX.fullmatch(text)):

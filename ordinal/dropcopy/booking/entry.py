@@ -15,7 +15,7 @@ from ordinal.dropcopy.errors import IngestionError
 
 ZERO, ONE = Decimal(0), Decimal(1)
 EXACT = Context(prec=400, rounding=ROUND_HALF_EVEN)
-"""Wide enough that sums and products of accepted amounts are never rounded."""
+"""The decimal context for booking. Its precision is so high that sums and products of valid amounts are exact."""
 
 UNBOOKABLE_MESSAGE = "UNBOOKABLE_MESSAGE"
 CONFLICTING_DUPLICATE = "CONFLICTING_DUPLICATE"
@@ -30,7 +30,10 @@ NO_ORDER = (None, "NONE")
 
 Action = Literal["fill", "bust", "correction", "placeholder", "settlement", "status"]
 Identity = tuple[str, int, str, str]
-"""ExecID, trade generation, side and symbol. The last two are empty unless the profile scopes ExecIDs by them."""
+"""The key by which duplicates are detected: ExecID, trade generation, side and symbol.
+
+The side is empty unless the profile sets `exec_ids_per_side`, and the symbol unless it sets `exec_ids_per_symbol`.
+"""
 Multileg = Literal["leg", "summary"]
 _COMPARED = ("action", "account", "symbol", "side", "liquidity", "quantity", "price", "multileg")
 _get_compared = attrgetter(*_COMPARED)
@@ -49,22 +52,30 @@ class FillGroup(NamedTuple):
     """The FillsGrp(1362) of a report. The bookkeeper decides whether it adds anything to the report's LastQty(32)."""
 
     fills: list["JournalEntry"]
-    """The listed fills, without fees. In a correction, those that it does not amend."""
+    """The listed fills, without fees. For a correction, the corrected fill is left out."""
     is_itemized: bool
-    """Whether LastQty at LastPx has exactly the quantity and the value of the group."""
+    """Whether the group only breaks down LastQty: its total quantity is LastQty, and its value LastQty * LastPx."""
     without_group: list["JournalEntry"] | None
-    """The entries that the report has without its group, if it can be read so and is not one of them itself."""
+    """The entries that the message yields if its group is ignored.
+
+    None if the message is invalid without the group, or if the report that holds this group is already that entry.
+    """
     read_fees: Callable[[Decimal], Fees | None]
-    """Returns the report's fees if they are for the given quantity."""
+    """Returns the report's fees, or None if it has none. The argument is the quantity for a per-unit commission."""
 
 
 class JournalEntry(Struct, eq=False, gc=False):
-    """A row of `fill_journal`, in column order up to `waiting_since`. The bookkeeper sets the fields from `id` on.
+    """A fill, bust, correction, placeholder or settlement: one row of `fill_journal`.
 
-    A report is an entry that was read from a message or a clearing record, and is not yet in the journal.
-    Busts and corrections are amendments. The amendments and the placeholder of a fill are its dependents.
-    A settlement closes all positions in its symbol at its price. It has no account, side or quantity.
-    A report with the action `status` gives only the CumQty of an order, and never enters the journal.
+    The fields up to `waiting_since` are the table's columns, in order. The bookkeeper sets the fields from `id` on. The
+    booking code uses these terms:
+
+    - A *report* is an entry that was read from a message or a clearing record, and is not yet in the journal.
+    - An *amendment* is a bust or a correction.
+    - The *dependents* of a fill are its amendments and its placeholder.
+
+    A settlement closes all positions in its symbol at its price. It has no account, side or quantity. A report with the
+    action `status` gives only the CumQty of an order, and never enters the journal.
     """
 
     action: Action
@@ -74,7 +85,7 @@ class JournalEntry(Struct, eq=False, gc=False):
     liquidity: str
     """`add`, `remove`, or empty if not reported."""
     account: str
-    """Empty if not reported, until the entry is booked."""
+    """Empty if the report names no account. Booking then fills it in."""
     symbol: str
     quantity: Decimal = ZERO
     price: Decimal = ZERO
@@ -83,31 +94,38 @@ class JournalEntry(Struct, eq=False, gc=False):
     order_id: str | None = None
     trade_id: str | None = None
     ref_exec_id: str | None = None
-    """What an amendment amends. In a fill from a FillsGrp(1362), the ExecID(17) of the report that first listed it."""
+    """In an amendment, the ExecID of the fill or correction that it amends.
+
+    In a fill from a FillsGrp(1362), the ExecID(17) of the report that first listed the fill.
+    """
     ref_time: UtcNs | None = None
     """The TransactTime of the entry that `ref_exec_id` names. Only a clearing record can supply it."""
     cum_qty: Decimal | None = None
     multileg: Multileg | None = None
     is_time_estimated: bool = False
-    """Whether `transact_time` is only near the time of the event, as a SendingTime is."""
+    """Whether `transact_time` is only an approximation of the event's time, such as the SendingTime."""
     log_position: int | None = None
-    """None for a clearing record or a placeholder."""
+    """The log position of the entry's message. None for a clearing record or a placeholder."""
     id: int = 0
     generation: int = 0
     """The start time of the trade generation, or 0 if ExecIDs never repeat."""
     status: Literal["booked", "summary", "replaced", "busted", "pending", "discarded"] = "pending"
-    """Only `booked` entries count toward net positions. A `pending` amendment waits for its fill, unless discarded.
+    """The entry's state in the books. Only `booked` entries count toward net positions.
 
-    A spread summary has the status `summary` in place of `booked`, because its legs make up the position.
+    A `pending` amendment waits for its fill, and becomes `discarded` if an operator drops it. A spread summary has the
+    status `summary` in place of `booked`, because its legs make up the position.
     """
     fill_id: int | None = None
-    """The `id` of the fill on which this entry depends."""
+    """In an amendment or a placeholder, the `id` of its fill."""
     sort_key: bytes = b""
-    """The place in execution order. Dependents share that of their fill."""
+    """The key that sorts entries in execution order. Amendments and placeholders have the key of their fill."""
     multiplier: Decimal = ONE
     fee: Fees = ()
     pairing: Literal["waiting", "placeholder", "paired"] | None = None
-    """`waiting` or `placeholder` for a lone half; None if no counterpart has arrived and none is required."""
+    """Whether the other half of the trade has arrived.
+
+    A lone half is `waiting`, and `placeholder` after its timeout. None if no other half has arrived or is expected.
+    """
     waiting_since: UtcNs | None = None
 
     # The remaining fields are not stored.
@@ -116,32 +134,35 @@ class JournalEntry(Struct, eq=False, gc=False):
     contract: dict[bytes, str] | None = None
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
     order_lifetime_ns: int | None = DAY_NS
-    """How long before this report its order may have had fills, in nanoseconds; None if there is no limit."""
+    """The longest time that the order can have lived before this report, by its TimeInForce. None for GTC and GTD."""
     may_inherit_cum_qty: bool = False
-    """Whether its OrderID may be new, and continue the CumQty of the order that it replaces."""
+    """Whether the report may give a replaced order a new OrderID, whose CumQty then includes the earlier fills."""
     cl_ord_id: str | None = None
     """ClOrdID(11), which is empty if not reported; None if the order has ended."""
     orig_cl_ord_id: str | None = None
     may_repeat_fill: bool = False
-    """Whether it is a status report with a LastQty."""
+    """Whether this is a status report with a LastQty, which may repeat an earlier fill or be a new one."""
     is_unconfirmed: bool = False
-    """Whether it is the status in a pending or rejected request, whose CumQty may be out of date."""
+    """Whether this reports a pending or rejected request. Its CumQty may then be out of date."""
     is_status_answer: bool = False
     """Whether it is an order status report, which a venue sends on request or after a Logon."""
     is_listed: bool = False
     """Whether it is a fill from a FillsGrp(1362)."""
     group: FillGroup | None = None
     legs: int = 2
-    """The number of leg fills that accompany a spread summary, at least."""
+    """In a spread summary, the minimum number of leg fills that the venue must also report."""
 
     @property
     def is_in_force(self) -> bool:
-        """Whether this is the version of a fill that applies."""
+        """Whether this is the current version of a fill: neither busted nor superseded by a correction."""
         return self.status in ("booked", "summary") and self.action != "placeholder"
 
 
 def unfold_groups(reports: Iterable[JournalEntry]) -> list[JournalEntry]:
-    """Return reports without their groups, and before them the listed fills that their LastQty does not cover."""
+    """Flatten reports that have a FillsGrp into plain entries.
+
+    The listed fills are inserted before their report, unless the report is itself a fill or a correction.
+    """
     entries = []
     for report in reports:
         if report.group and report.action == "status":
@@ -159,35 +180,38 @@ def sum_fees(fees: Iterable[tuple[str, Decimal]]) -> Fees:
 
 
 def encode_time(time: UtcNs) -> bytes:
-    """Return the prefix of the sort keys at a time."""
+    """Encode a time as the prefix of a sort key."""
     return time.to_bytes(8)
 
 
 def decode_time(sort_key: bytes) -> UtcNs:
-    """Return the time at which a sort key begins."""
+    """Return the time that is encoded in a sort key's prefix."""
     return int.from_bytes(sort_key[:8])
 
 
 def build_sort_key(entry: JournalEntry) -> bytes:
     """Order by TransactTime, then by ExecID with runs of digits compared as numbers, then buys first."""
     parts = _NUMBER.split(entry.exec_id.encode())
-    for index in range(1, len(parts), 2):  # a longer number is a greater one
+    for index in range(1, len(parts), 2):  # prefix each number with its length, so that 10 sorts after 9
         parts[index] = b"0%c%b" % (len(parts[index]), parts[index])
     return b"%b%b\0%d" % (encode_time(entry.transact_time), b"".join(parts), entry.side == "sell")
 
 
 def infer_resolution_ns(time: UtcNs) -> int:
-    """Return a timestamp's resolution in nanoseconds. Its length would mislead, because venues pad with zeros."""
+    """Return a timestamp's apparent resolution in nanoseconds: the largest unit that divides it.
+
+    The number of digits in the message would mislead, because venues pad timestamps with zeros.
+    """
     return next(unit for unit in (SECOND_NS, MILLISECOND_NS, MICROSECOND_NS, 1) if time % unit == 0)
 
 
 def is_same_time(first: UtcNs, second: UtcNs) -> bool:
-    """Return whether one time may be the other, truncated or rounded."""
+    """Return whether two times are equal at the resolution of the coarser one."""
     return first == second or abs(first - second) < max(infer_resolution_ns(first), infer_resolution_ns(second))
 
 
 def list_differences(known: JournalEntry, report: JournalEntry) -> list[str]:
-    """Describe how a report contradicts the entry with the same identity. An absent value contradicts nothing."""
+    """Describe how a report contradicts the entry with the same identity. Absent values are not compared."""
     differences = [
         f"{name} is {reported}, but the journal has {stored}"
         for name, stored, reported in zip(_COMPARED, _get_compared(known), _get_compared(report), strict=True)
@@ -198,7 +222,7 @@ def list_differences(known: JournalEntry, report: JournalEntry) -> list[str]:
     fee, known_fee = report.reported_fee, known.reported_fee
     if fee is not None and known_fee is not None and not _is_same_fee(fee, known_fee):
         differences.append(f"reported_fee is {format_fees(fee)}, but the journal has {format_fees(known_fee)}")
-    # A clearing file may have its own OrderIDs, but two orders in FIX have two fills.
+    # Compare OrderIDs only between two FIX messages, because a clearing file may number orders differently.
     if known.log_position and report.log_position and report.order_id and known.order_id not in (None, report.order_id):
         differences.append(f"order_id is {report.order_id}, but the journal has {known.order_id}")
     is_comparable = not known.is_time_estimated and not report.is_time_estimated

@@ -1,7 +1,7 @@
 """Splits a FIX message into fields and groups, and validates the values of FIX fields and CSV columns.
 
-Unlike the FIX engine's parser, it needs no dictionary to notice a repeated tag or a wrong data length. Each `parse`
-function raises BookingError with the field's `name`.
+Unlike the FIX engine's parser, this module needs no dictionary to notice a repeated tag or a wrong data length. Each
+`parse_*` function takes the `name` of the field, and raises a BookingError with that name if the value is invalid.
 """
 
 import re
@@ -20,7 +20,7 @@ _STRUCTURAL_TAGS = frozenset((*DATA_TAGS, Tag.NO_SIDES))
 _NOT_SEPARATORS = bytes(set(range(256)).difference(b"=\x01"))
 
 SIDES = {"1": "buy", "2": "sell", "3": "buy", "4": "sell", "5": "sell", "6": "sell"}
-"""Side(54). Buy minus, sell plus and short sales move a net position like any other buy or sell."""
+"""The direction of each value of Side(54). Buy minus, sell plus and short sales count as ordinary buys and sells."""
 _MAX_TEXT = 255
 _AMOUNT = re.compile(r"-?(?:[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})")
 _CURRENCY = re.compile(r"[!-*,-~]{0,32}")
@@ -30,8 +30,8 @@ _T = TypeVar("_T")
 class Fields(dict[bytes, str]):
     """The values of a message, or of one side of a TradeCaptureReport, by tag.
 
-    The values of a repeated tag are joined with SOH, which no parser accepts. An unknown group is therefore harmless,
-    unless it makes a field that booking reads ambiguous.
+    The values of a repeated tag are joined with SOH, which every `parse_*` function rejects. An unknown repeating group
+    therefore causes an error only if it repeats a tag that booking reads.
     """
 
     __slots__ = ("all_tags", "all_values")
@@ -66,7 +66,7 @@ def split_message(raw: bytes) -> tuple[Fields, list[Fields]]:
     Raises BookingError if a data field does not have its declared length.
     """
     separators = raw.translate(None, _NOT_SEPARATORS)
-    if separators.count(b"=\x01") * 2 == len(separators):  # no value contains a separator, as in most messages
+    if separators.count(b"=\x01") * 2 == len(separators):  # the usual case: no value contains `=` or SOH
         parts = raw.replace(b"\x01", b"=")
         fields = Fields(parts.split(b"=")[:-1:2], parts.decode("latin-1").split("=")[1::2])
         if fields.keys().isdisjoint(_STRUCTURAL_TAGS):
@@ -77,7 +77,7 @@ def split_message(raw: bytes) -> tuple[Fields, list[Fields]]:
     starts = [index for index in range(group, len(tags)) if tags[index] == Tag.SIDE]
     sides = [Fields(tags[start:end], values[start:end]) for start, end in pairwise([*starts, len(tags)])]
     for side in sides:
-        side.pop(Tag.LAST_LIQUIDITY_IND, None)  # LastLiquidityInd belongs to neither side
+        side.pop(Tag.LAST_LIQUIDITY_IND, None)  # a field of the whole message, even if it follows the group
     return Fields(tags, values), sides
 
 
@@ -101,7 +101,7 @@ def _split_with_data(raw: bytes) -> tuple[list[bytes], list[str]]:
 
 
 def build_error(name: str, value: str | None, remedy: str) -> BookingError:
-    """Return the error for an invalid value. SOH separates the values of a repeated tag."""
+    """Return the error for an invalid value. A value that contains SOH comes from a repeated tag."""
     if not value:
         shown = "missing"
     elif "\x01" in value:
@@ -112,7 +112,7 @@ def build_error(name: str, value: str | None, remedy: str) -> BookingError:
 
 
 def parse_text(name: str, value: str | None) -> str:
-    """Return an identifier that both databases can store and index."""
+    """Validate and return an identifier. SQLite and PostgreSQL must both be able to store and index it."""
     if not value or len(value) > _MAX_TEXT or "\x01" in value or "\0" in value:
         raise build_error(name, value, f"expected one value of at most {_MAX_TEXT} characters")
     return value
@@ -148,14 +148,14 @@ def parse_amount(name: str, value: str | None) -> Decimal:
 
 @lru_cache(maxsize=4096)
 def parse_quantity(name: str, value: str | None, action: Action) -> Decimal:
-    """Parse a positive quantity. In any report but a fill, it may also be zero."""
+    """Parse a quantity, which must be positive in a fill and may be zero in other reports."""
     quantity = parse_amount(name, value)
     if quantity < 0 or (action == "fill" and not quantity):
         raise build_error(name, value, "expected a positive quantity")
     return quantity
 
 
-@lru_cache(maxsize=16)  # the fills of one event have one time
+@lru_cache(maxsize=16)  # consecutive fills often have the same time
 def parse_time(name: str, value: str | None) -> UtcNs:
     """Parse a UTCTimestamp. Picoseconds are truncated."""
     text = (value or "").encode()

@@ -1,7 +1,7 @@
 """Reads the FillsGrp(1362) of an ExecutionReport, which lists several fills in one message.
 
-A group is used only where it adds something to LastQty(32). Many feeds have FillExecIDs that repeat, or amend a report
-as a whole, and would otherwise be booked wrongly.
+The listed fills are booked one by one only if LastQty(32) and LastPx(31) do not already cover them. Always booking the
+group would go wrong on many feeds: some reuse FillExecIDs, and some bust or correct a report as a whole.
 """
 
 from collections.abc import Sequence
@@ -54,7 +54,7 @@ def sum_quantities(fills: Sequence[ListedFill | JournalEntry]) -> Decimal:
 
 
 def is_itemized(fields: Fields, fills: list[ListedFill]) -> bool:
-    """Return whether LastQty(32) at LastPx(31) has exactly the quantity and the value of the group."""
+    """Return whether the group's total quantity is LastQty(32), and its total value is LastQty(32) * LastPx(31)."""
     quantity, price = _read_last(fields)
     with localcontext(EXACT):
         value = sum(fill.quantity * fill.price for fill in fills)

@@ -1,4 +1,4 @@
-"""The part of the fill journal that one transaction reads and changes, and the contract of each symbol in it."""
+"""One transaction's cache of the fill journal, and the check that each symbol names a single contract."""
 
 from collections import defaultdict
 from collections.abc import Collection, Sequence
@@ -19,7 +19,7 @@ from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
 
 _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
-"""A fill that lacks one of these is in another contract than a fill that has it."""
+"""The contract tags whose absence also counts: a fill with a strike and a fill without are in different contracts."""
 
 _COLUMNS = fill_journal.c
 _LONGEST_GENERATION_NS = 8 * DAY_NS
@@ -28,9 +28,10 @@ _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "
 
 
 class Contracts:
-    """The values of `profile.contract_tags` that each symbol's fills have reported, within one transaction.
+    """Checks that all fills of a symbol are in the same contract, so that different contracts are never netted.
 
-    All fills of one symbol must be in the same contract, so that different contracts are never netted.
+    For each symbol, it keeps the values of `profile.contract_tags` that earlier fills have reported. An instance serves
+    one transaction.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -39,7 +40,7 @@ class Contracts:
         self._changed: set[str] = set()
 
     def load(self, symbols: Collection[str]) -> None:
-        """Load the symbols of the reports that will be added."""
+        """Load the stored values for some symbols. Call this before `add`."""
         query = select(contracts).where(is_among(self._connection, contracts.c.symbol, symbols))
         for symbol, fields in self._connection.execute(query):
             self._known.setdefault(symbol, {tag.encode(): value for tag, value in msgspec.json.decode(fields).items()})
@@ -106,7 +107,11 @@ class Journal:
         self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
 
     def load_related(self, reports: Sequence[JournalEntry]) -> None:
-        """Load every entry that the reports may duplicate, amend, pair with or be amended by, and their orders."""
+        """Load the stored entries and the orders that booking these reports may need.
+
+        The entries are the reports' duplicates, the other halves of their trades, the fills that they amend, and the
+        amendments that name them.
+        """
         groups = [report.group for report in reports if report.group]
         reports = [*reports, *(entry for group in groups for entry in (*group.fills, *(group.without_group or ())))]
         if with_exec_id := [report for report in reports if report.exec_id]:
@@ -140,11 +145,11 @@ class Journal:
             exec_ids = {entry.exec_id for entry in self._load_among(_COLUMNS.ref_exec_id, exec_ids, oldest)} - searched
 
     def list_group(self, report_id: str) -> list[JournalEntry]:
-        """Return the loaded fills that a report with this ExecID was the first to list, in any generation."""
+        """Return the loaded fills that were booked from the FillsGrp of the report `report_id`, in any generation."""
         return self._by_report_id.get(report_id, [])
 
     def find_group(self, report: JournalEntry) -> list[JournalEntry]:
-        """Return the fills that were booked from the FillsGrp of a report, of which this is a copy without it."""
+        """Return the fills that were booked from a FillsGrp, if `report` repeats their report without the group."""
         fills = self.list_group(report.exec_id) if report.action == "fill" and not report.is_listed else []
         return [fill for fill in fills if self._rules.identify(fill)[1:] == self._rules.identify(report)[1:]]
 
@@ -155,20 +160,20 @@ class Journal:
     def load_fills_without_order(
         self, symbol: str, side: str, since: UtcNs, until: UtcNs, limit: int
     ) -> list[JournalEntry]:
-        """Return the clearing records of fills that name no order, between two times and in time order."""
-        lacks_order = text("order_id IS NULL AND log_position IS NULL")  # as in the partial index
+        """Return the fills between two times that came from a clearing record without an OrderID, in time order."""
+        lacks_order = text("order_id IS NULL AND log_position IS NULL")  # worded as the partial index's condition
         conditions = _COLUMNS.symbol == symbol, _COLUMNS.side == side, _COLUMNS.action == "fill"
         entries = self._load(lacks_order, *conditions, _COLUMNS.transact_time.between(since, until), limit=limit)
         return sorted((entry for entry in entries if entry.order_id is None), key=attrgetter("sort_key"))
 
     def load_fill(self, entry: JournalEntry) -> JournalEntry:
-        """Return the fill on which an entry depends, or the entry itself if there is none."""
+        """Return the fill of an amendment or a placeholder. An entry without a `fill_id` is returned itself."""
         if entry.fill_id is None:
             return entry
         return self._by_id.get(entry.fill_id) or self._load(_COLUMNS.id == entry.fill_id)[0]
 
     def load_dependents(self, fill: JournalEntry) -> list[JournalEntry]:
-        """Return a fill's amendments and placeholder. A caller that adds one appends it to this list."""
+        """Return a fill's amendments and placeholder. The list is cached, so append any new dependent to it."""
         if fill.id not in self._dependents:
             stored = self._before_edit.get(fill.id, fill)
             has_any = fill.id <= self._last_stored_id and (stored.status != "booked" or stored.pairing == "placeholder")
@@ -182,14 +187,15 @@ class Journal:
         self._index(entry)
 
     def edit(self, entry: JournalEntry) -> None:
-        """Declare that an entry may change."""
+        """Save an entry's values before the caller changes them, so that `flush` can write the difference."""
         if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
             self._before_edit[entry.id] = copy(entry)
 
     def flush(self) -> None:
-        """Write the new and changed entries and what follows from them. Do not use this object afterwards.
+        """Write the new and changed entries, net positions, orders and contracts. Do not use this object afterwards.
 
-        Raises BookingError if a net position cannot be carried over a change of its multiplier.
+        Raises BookingError if the multiplier of an open position changes, and the config does not say how to convert
+        it.
         """
         changes = list(self._added)
         updates = defaultdict(list)
@@ -202,13 +208,18 @@ class Journal:
                 changes += (before, entry)
         for rows in updates.values():
             self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
-        insert_rows(self._connection, fill_journal, list(map(_get_row, self._added)))  # may take a released key
+        # Insert after the updates, because a new entry may need a key that `_release_keys` has freed.
+        insert_rows(self._connection, fill_journal, list(map(_get_row, self._added)))
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
         self.orders.flush()
         self.contracts.flush()
 
     def _release_keys(self, stored: list[JournalEntry], reports: Sequence[JournalEntry]) -> None:
-        """Update stored generations that a change of the calendar has outdated, where a report needs their key."""
+        """Free the unique keys that the reports need, if stored entries hold them under an outdated generation.
+
+        After a change of the reset calendar, an entry's stored generation may be wrong. A different fill with the same
+        ExecID could then collide with it in the unique index. Correcting the stored generation frees the key.
+        """
         find_generation = self._rules.find_generation
         if outdated := [entry for entry in stored if entry.generation != find_generation(entry.transact_time)]:
             needed = {(report.exec_id, find_generation(report.transact_time)) for report in reports}
@@ -223,7 +234,8 @@ class Journal:
         among = is_among(self._connection, column, values)
         if not oldest_generation:
             return self._load(among)
-        # A fill that was booked under another calendar, or under none, has another stored generation.
+        # The reset calendar may have changed since a fill was booked. Its stored generation may then be up to a week
+        # earlier than the current calendar says, or 0 if there was no calendar.
         recent = self._load(among, _COLUMNS.generation >= oldest_generation - _LONGEST_GENERATION_NS)
         return recent + self._load(among, _COLUMNS.generation == 0)
 

@@ -65,10 +65,13 @@ _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and cl
 _FORWARD_TYPES = ("FXFWD", "FXNDF", "FXSWAP", "FWD", "FORWARD")  # SecurityType(167)
 _DECIMAL_TAGS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER)  # 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
-"""Pending and rejected requests. A gateway may answer them with a CumQty that is too low, but never too high."""
+"""The ExecTypes of pending and rejected requests.
+
+A venue's gateway may send these without knowing the latest fills, so their CumQty can be too low, but never too high.
+"""
 _ENDED_STATUSES = ("2", "4", "C")  # OrdStatus(39): filled, canceled, expired
 _LIFETIMES = {"3": 0, "4": 0, "1": None, "6": None}
-"""By TimeInForce(59): IOC, FOK, GTC and GTD. Other orders last a day."""
+"""An order's longest lifetime by TimeInForce(59): 0 for IOC and FOK, no limit for GTC and GTD. Others last a day."""
 _FEE_REMEDY = 'this fee cannot be valued; set booking.fees = "configured"'
 
 
@@ -148,7 +151,7 @@ class MessageReader:
     ) -> JournalEntry | None:
         """Return a report with its FillsGrp, or None if the report is to be read without its group."""
         if action == "bust" or self._read_multileg(fields, fields) == "summary":
-            return None  # ExecRefID says what is busted, and the legs are the fills of a spread
+            return None  # a bust is defined by its ExecRefID, and a spread is booked from its legs
         if action == "correction":
             return self._read_grouped_correction(fields, fills)
         exec_ids = [fill.exec_id for fill in fills if fill.exec_id]
@@ -168,7 +171,8 @@ class MessageReader:
         if has_ids and not is_unique:
             raise BookingError(f"two fills of one report have the same FillExecID(1363); {FILL_ID_REMEDY}")
         if not has_ids and action is None:
-            # Without IDs, the fills may repeat earlier ones. CumQty shows whether the books have them.
+            # This is no trade report, and its fills have no IDs, so they may repeat earlier fills. Do not book them.
+            # The CumQty check reveals any that the books lack.
             if not self._read_order_status(fields):
                 raise BookingError("a FillsGrp(1362) has neither FillExecID(1363) nor a CumQty(14) to compare")
             return None
@@ -189,7 +193,10 @@ class MessageReader:
         return replace(whole, action="status", exec_id="", quantity=ZERO, group=group)
 
     def _read_grouped_correction(self, fields: Fields, fills: list[ListedFill]) -> JournalEntry | None:
-        """Return a correction that names one fill of its group, or None if the group only itemizes the correction."""
+        """Return a correction with its FillsGrp, if its ExecRefID or ExecID is the ID of a listed fill.
+
+        Otherwise return None: the group only breaks down the corrected quantity, and can be ignored.
+        """
         names = fields.get(Tag.EXEC_REF_ID), fields.get(Tag.EXEC_ID)
         named = [fill for fill in fills if fill.exec_id and fill.exec_id in names]
         is_described = Tag.LAST_QTY in fields and Tag.LAST_PX in fields
@@ -209,7 +216,8 @@ class MessageReader:
     ) -> list[JournalEntry]:
         """Build an entry for each listed fill.
 
-        A group has no defined order and may repeat earlier fills, so a fill has neither a CumQty nor an exact time.
+        A group is in no defined order, and may repeat earlier fills. The report's CumQty and time therefore need not
+        apply to a listed fill, so each entry has no CumQty and an estimated time.
         """
         report_id = parse_optional_text("ExecID(17)", fields.get(Tag.EXEC_ID))
         return [
@@ -274,7 +282,7 @@ class MessageReader:
         )
         if Tag.TRANSACT_TIME in fields:
             entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
-        # An acknowledgement shows only that the order began, and a venue may stamp it after the first fill.
+        # The time of a New acknowledgement counts as estimated, because a venue may stamp it after the first fill.
         entry.is_time_estimated = Tag.TRANSACT_TIME not in fields or fields.get(Tag.EXEC_TYPE) == "0"
         entry.is_status_answer = _is_status_answer(fields)
         if fields.get(Tag.CUM_QTY):
@@ -310,7 +318,8 @@ class MessageReader:
             if not exec_id:
                 remedy = "set profile.trade_capture_id_tag to the tag of the fill's ID"
                 raise build_error(f"tag {tag.decode()}", None, remedy)
-            # TradeReportRefID(572) names a report, so it finds the fill only where the two have the same ID.
+            # TradeReportRefID(572) holds a TradeReportID. It identifies the amended fill only at a venue that uses the
+            # TradeReportID as the fill's ID.
             is_report_id = exec_id == fields.get(Tag.TRADE_REPORT_ID)
             referenced_id = fields.get(Tag.TRADE_REPORT_REF_ID, exec_id) if is_report_id else exec_id
             reference = fields.get(Tag.EXEC_REF_ID) or referenced_id
@@ -336,9 +345,10 @@ class MessageReader:
         side: Fields,
         amounts: tuple[Decimal, Decimal] | None = None,
     ) -> JournalEntry:
-        """Build one side's entry. `side` holds its fields, and is `fields` itself unless the message has several.
+        """Build the entry for one side of a trade.
 
-        `amounts` is a quantity and a price that stand in for LastQty(32) and LastPx(31).
+        `side` has the fields of that side. For a message with only one side, pass `fields` again. `amounts` is a
+        quantity and a price to use instead of LastQty(32) and LastPx(31).
         """
         multileg = self._read_multileg(fields, side)
         entry = JournalEntry(
@@ -357,7 +367,7 @@ class MessageReader:
         self._read_cum_qty(entry, side)
         if action != "fill":
             entry.ref_exec_id = parse_text("ExecRefID(19)", reference)
-            if reference == exec_id:  # the amendment needs a key of its own
+            if reference == exec_id:  # with its fill's ExecID, the amendment would look like a duplicate
                 entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get(Tag.TRADE_REPORT_ID, action))
             return entry
         if not entry.account:
@@ -372,7 +382,8 @@ class MessageReader:
         if not (text := side.get(Tag.CUM_QTY)):
             return
         cum_qty = parse_quantity("CumQty(14)", text, "status")
-        # A venue that does not count its fills sends a CumQty of 0, and a leg may have the CumQty of its spread.
+        # Ignore a CumQty below LastQty if it is 0, as at a venue that does not track CumQty, or if it is on a leg,
+        # which may carry the CumQty of its spread. In any other fill, keep it for the CumQty check.
         if cum_qty >= entry.quantity or (cum_qty and entry.action == "fill" and entry.multileg != "leg"):
             entry.cum_qty = cum_qty
         is_unexplained = entry.action == "fill" and cum_qty > entry.quantity and entry.order_id in NO_ORDER
@@ -426,7 +437,7 @@ class MessageReader:
             if value := side.get(tag) or fields[tag]:
                 entry.contract[tag] = _read_contract_field(tag, value)
         if Tag.SETTL_DATE in entry.contract and fields.get(Tag.SECURITY_TYPE) not in _FORWARD_TYPES:
-            del entry.contract[Tag.SETTL_DATE]  # elsewhere, SettlDate follows the trade date
+            del entry.contract[Tag.SETTL_DATE]  # except in a forward, it changes with the trade date
         entry.reported_fee = self._read_reported_fees(fields, side, entry.quantity)
         if entry.multileg == "summary" and entry.reported_fee:
             raise BookingError(f"spread summary {entry.exec_id} has a fee that belongs to no leg; {_FEE_REMEDY}")
@@ -446,7 +457,7 @@ class MessageReader:
         return parse_optional_text("Account(1)", side.get(Tag.ACCOUNT)) or ""
 
     def _check_default_account(self, side: Fields) -> None:
-        """Raise BookingError if a fill without an account may not belong to the default account."""
+        """Raise BookingError if it is unsafe to book a fill that names no account to the default account."""
         if role := self._profile.account_party_role:
             raise build_error(f"the party with PartyRole {role}", None, "check profile.account_party_role")
         if role == 0:
@@ -480,7 +491,7 @@ def _is_status_answer(fields: Fields) -> bool:
 
 
 def _read_order(entry: JournalEntry, side: Fields) -> None:
-    """Read the IDs of a report's order, and what shows where its CumQty may come from."""
+    """Read the IDs of a report's order, and the fields that show whether its CumQty may include older fills."""
     entry.order_id = parse_optional_text("OrderID(37)", side.get(Tag.ORDER_ID))
     entry.order_lifetime_ns = _LIFETIMES.get(side.get(Tag.TIME_IN_FORCE, ""), DAY_NS)
     entry.may_inherit_cum_qty = side.get(Tag.EXEC_TYPE) == "5"
@@ -504,7 +515,7 @@ def _read_liquidity(side: Fields) -> str:
 
 
 def _read_fees(side: Fields, quantity: Decimal, trade_currency: str) -> Fees:
-    """Return Commission(12) and every MiscFeeAmt(137), by currency. A fee without one is in Currency(15)."""
+    """Sum Commission(12) and every MiscFeeAmt(137) by currency. The default currency is `trade_currency`."""
     if Tag.COMMISSION_AMOUNT in side:
         raise build_error("CommissionAmount(2640)", side[Tag.COMMISSION_AMOUNT], _FEE_REMEDY)
     commission, comm_type = parse_amount("Commission(12)", side.get(Tag.COMMISSION, "0")), side.get(Tag.COMM_TYPE, "3")

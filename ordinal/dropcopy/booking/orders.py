@@ -1,7 +1,13 @@
-"""Compares each order's CumQty(14) with its booked quantity, which reveals a report that was lost without a gap.
+"""Compares each order's CumQty(14) with its booked quantity, to detect lost reports (decision 101).
 
-The comparison keeps a fixed number of totals per order, so its cost does not depend on the number of fills, and its
-result does not depend on the order of arrival (decision 101).
+A venue can omit a report without leaving a sequence gap. The order's next report reveals the loss: after fills of 3 and
+3 with a CumQty of 3 and 10, a quantity of 4 is missing.
+
+Each order has a fixed set of totals instead of a list of its reports. The cost per report therefore does not grow with
+the number of fills, and the result does not depend on the order of arrival.
+
+An order's first known report may have a CumQty that includes earlier fills. Those fills count as missing, unless
+something explains them, such as that they are older than the log.
 """
 
 from collections.abc import Iterable
@@ -20,14 +26,17 @@ from ordinal.dropcopy.database.schema import epochs, format_amount, orders
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)
 _MAX_NAMESAKES = 100
-"""The most orders with one ClOrdID that are read. A ClOrdID may be reused on another day."""
+"""The most orders that a lookup by ClOrdID reads. There may be several, because ClOrdIDs are reused on other days."""
 _MAX_LEGS = 100
 _MAX_IDLE_GENERATIONS = 32
 """The most trade generations that are searched for the earlier fills of an order."""
 
 
 class OrderTotals(msgspec.Struct, array_like=True, gc=False):
-    """The totals of one order in one symbol and side. The methods need the decimal context EXACT."""
+    """The totals of one order in one symbol and side. The methods need the decimal context EXACT.
+
+    A spread order has one more record, the *legs record*. It has no symbol or side, and counts the order's leg fills.
+    """
 
     order_id: str
     symbol: str
@@ -40,44 +49,49 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
     first_time: UtcNs | None = None
     """The time of the first report with a CumQty. Nothing is compared until there is one."""
     first_qty: Decimal = ZERO
-    """The CumQty before that report."""
+    """The order's CumQty just before the report at `first_time`."""
     may_predate_log: bool = False
-    """Whether `first_qty` can have been filled before the log began, or under another OrderID."""
+    """Whether `first_qty` may have been filled before the log began or under another OrderID, and so is not missing."""
     highest_qty: Decimal = ZERO
     last_time: UtcNs = 0
     last_qtys: tuple[Decimal, Decimal] | None = None
-    """The lowest and highest CumQty at `last_time`. Reports with one TransactTime have no known order."""
-    checksum: Decimal | None = ZERO
-    """The sum of (CumQty after)² - (CumQty before)² over its trades; None if one of them has no CumQty.
+    """The lowest and highest CumQty of the reports at `last_time`.
 
-    If each trade begins where another ended, the terms cancel down to the last and the first. This reveals a lost
-    fill even after the loss of an equal bust has made the totals agree.
+    It is a range because reports with the same TransactTime are in no known order.
+    """
+    checksum: Decimal | None = ZERO
+    """The sum of (CumQty after)² - (CumQty before)² over the order's trades. None if a trade has no CumQty.
+
+    If no trade is missing, each trade starts at the CumQty at which another ended. The sum then telescopes to (last
+    CumQty)² - (first CumQty)². For example, fills from 0 to 3 and from 3 to 10 give 9 + 91 = 10². This reveals a lost
+    fill even if a bust of the same quantity was lost too, so that the quantities agree.
     """
     missing_legs: int = 0
-    """In the record of a spread order, which has no symbol: the leg fills that its summaries still call for."""
+    """In a legs record: the number of leg fills that the spread's summaries imply, but that have not arrived."""
     legs: list[str] = []
-    """There too: the sides and symbols of the legs that have been filled."""
+    """In a legs record: the side and symbol of each leg that has a fill."""
     leg_count: int = 0
     has_counted_fill: bool = False
+    """Whether any fill was reported with a CumQty."""
     has_uncounted_fill: bool = False
-    """Whether a report of a fill had a CumQty, and whether one had none."""
+    """Whether any fill was reported without a CumQty."""
     accepted: tuple[UtcNs, Decimal] | None = None
     """The time and CumQty up to which an operator has accepted the books as they are."""
     is_restarted: bool = False
-    """Whether a later report has arrived since. The totals then begin at `accepted`."""
+    """Whether a report later than `accepted` has arrived. The totals then count only from `accepted` on."""
     cl_ord_id: str | None = None
-    """The latest ClOrdID(11) while the order is open, by which a replace with a new OrderID finds it."""
+    """The latest ClOrdID(11) of an open order. If a replace assigns a new OrderID, its OrigClOrdID leads here."""
     totals_key: str | None = None
-    """For such a new OrderID: the key of the record that has the totals. This one has none."""
+    """If a replace assigned this OrderID: the key of the original order's record, which keeps the totals for both."""
 
     @property
     def earlier_qty(self) -> Decimal:
-        """The part of CumQty that the books are not expected to have."""
+        """The part of CumQty that was filled before the log or under another OrderID, which these totals may lack."""
         return self.first_qty if self.may_predate_log else ZERO
 
     @property
     def idle_since(self) -> UtcNs | None:
-        """The time of the last report if the order has ended without a trade, which lets `prune` delete the record."""
+        """The time of the last report if the order ended without a trade, or else None. `prune` deletes idle orders."""
         has_traded = self.booked or self.removed or self.highest_qty or self.missing_legs or self.legs or self.accepted
         return (
             None
@@ -86,7 +100,11 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         )
 
     def admit(self, time: UtcNs, cum_qty: Decimal | None) -> bool:
-        """Return whether a report counts. The first one beyond an operator's decision restarts the totals."""
+        """Return whether a report should be added to the totals.
+
+        After an operator has accepted the order, the first later report restarts the totals from the accepted CumQty.
+        From then on, reports from before the accepted point are ignored.
+        """
         if self.accepted is None:
             return True
         if (time, cum_qty or ZERO) <= self.accepted:
@@ -99,7 +117,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         return True
 
     def add_cum_qty(self, time: UtcNs, before: Decimal, after: Decimal) -> None:
-        """Note the CumQty before and after a report, ahead of `add_change` for the same report."""
+        """Record the CumQty before and after a report. Call this before `add_change` for the same report."""
         if self.first_time is None:
             self.first_time, self.first_qty = time, max(ZERO, before - self.booked)
         elif time <= self.first_time:
@@ -108,7 +126,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
             self.highest_qty = after
 
     def add_last_qtys(self, time: UtcNs, qtys: tuple[Decimal, Decimal] | None, is_time_estimated: bool = False) -> None:
-        """Note the range in which a report leaves CumQty, or None if it does not say."""
+        """Update `last_time` and `last_qtys`. `qtys` is the range of CumQty after a report, or None if unknown."""
         known = self.last_qtys
         if known and qtys and (time == self.last_time or is_time_estimated):  # either report may be the later one
             self.last_time = max(self.last_time, time)
@@ -132,18 +150,19 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
             self.checksum += cum_qty * cum_qty - before * before
 
     def find_shortfall(self) -> Decimal:
-        """Return the quantity that the books lack at least; negative if they have too much."""
+        """Return the minimum quantity that is missing from the books. It is negative if too much is booked."""
         if self.first_time is None:
             return ZERO
         total = self.earlier_qty + self.booked
         low, high = self.last_qtys or (total, total)
-        if self.has_counted_fill and self.has_uncounted_fill:  # two kinds of report may give one fill two IDs
+        # The venue sends two kinds of fill report, so one fill may be booked twice under different IDs.
+        if self.has_counted_fill and self.has_uncounted_fill:
             high = min(high, self.highest_qty)
         shortfall = max(self.highest_qty - self.removed, low) - total
         return shortfall if shortfall > 0 else min(high - total, ZERO)
 
     def find_unexplained(self, cum_qty: Decimal) -> Decimal:
-        """Return the quantity that the books would lack if a report with this CumQty added nothing to them."""
+        """Return the quantity that would be missing if a report with this CumQty were not booked."""
         return max(cum_qty, self.highest_qty - self.removed) - self.earlier_qty - self.booked
 
     def describe_mismatch(self) -> str | None:
@@ -167,7 +186,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         return f"order {self.order_id} ({self.side} {self.symbol}): {problem}"
 
     def accept(self) -> None:
-        """Excuse the reports so far."""
+        """Record an operator's decision to accept the order's books as they are, up to its latest report."""
         cum_qty = self.highest_qty
         if self.last_qtys and self.last_qtys[1] != _UNBOUNDED:
             cum_qty = self.last_qtys[1]
@@ -184,7 +203,8 @@ class Orders:
     def __init__(self, connection: Connection, rules: BookingRules) -> None:
         self._connection, self._rules = connection, rules
         self._is_checked = rules.profile.cum_qty != "unchecked"
-        # A GTC order looks new in each trade generation, because OrderIDs may restart with the ExecIDs.
+        # A venue that reuses ExecIDs may reuse OrderIDs too, so orders are keyed by trade generation. A GTC order
+        # therefore gets a new record in each generation.
         self._has_generations = rules.profile.exec_ids == "reused"
         self._log_start: UtcNs | None = connection.scalar(_LOG_START)
         self._stored: dict[str, bytes | None] = {}
@@ -212,7 +232,7 @@ class Orders:
         self._used[key] = order
 
     def find(self, report: JournalEntry, order_id: str | None) -> OrderTotals | None:
-        """Return the record of a report's order, which may be new; None if the order cannot be compared."""
+        """Return the record of a report's order, creating it if needed. Return None if its CumQty is not checked."""
         if order_id is None or order_id in NO_ORDER or not self._is_checked:
             return None
         key = self._build_key(report, order_id)
@@ -232,7 +252,7 @@ class Orders:
         return order
 
     def is_spread(self, record: JournalEntry) -> bool:
-        """Return whether a clearing record's order has reported a spread or legs, so that the record is a leg."""
+        """Return whether a clearing record belongs to a spread order, and so is the fill of a leg."""
         if not record.order_id or not self._rules.profile.legs_reported:
             return False
         return self._find_by_key(self._build_key(replace(record, multileg="leg"), record.order_id)) is not None
@@ -247,7 +267,7 @@ class Orders:
         return self._used[key]
 
     def _find_replaced_key(self, report: JournalEntry, cl_ord_id: str) -> str | None:
-        """Return the key of the order whose CumQty a new OrderID continues, if that order is known."""
+        """Return the key of the order that a replace with a new OrderID continues, or None if it is unknown."""
         if cl_ord_id in self._keys_by_cl_ord_id:
             keys = [self._keys_by_cl_ord_id[cl_ord_id]]
         else:
@@ -260,7 +280,7 @@ class Orders:
         return max(candidates)[1] if candidates else None
 
     def add_status(self, report: JournalEntry, last_qty: Decimal = ZERO) -> None:
-        """Add a report that changes nothing in the books. `last_qty` is that of a fill that it repeats."""
+        """Add the CumQty of a report that books nothing. If the report repeats a fill, `last_qty` is its quantity."""
         cum_qty, time = report.cum_qty, report.transact_time
         if cum_qty is None or report.order_id is None:
             return
@@ -268,7 +288,8 @@ class Orders:
         if report.multileg:
             legs_key = self._build_key(replace(report, multileg="leg"), report.order_id)
             report = replace(report, multileg=None)
-            # A venue may fill a spread only through its legs, whose quantities are not the spread's.
+            # Some venues report only the legs of a spread. Nothing can then be compared with the spread's CumQty,
+            # because the legs have other quantities.
             if self._find_by_key(legs_key) and not self._find_by_key(self._build_key(report, report.order_id or "")):
                 return
         if not (order := self.find(report, report.order_id)) or not order.admit(time, cum_qty):
@@ -282,7 +303,7 @@ class Orders:
     def add_trade(self, report: JournalEntry, order_id: str | None, change: Decimal, is_exact: bool = True) -> None:
         """Add a fill, bust or correction that changed the booked quantity of an order by `change`.
 
-        `is_exact` is false if the venue may have changed its CumQty by another amount with this report.
+        Pass `is_exact=False` if the venue's CumQty may have changed by an amount other than `change`.
         """
         if report.multileg and report.action != "correction":
             self._count_legs(report, order_id)
@@ -294,7 +315,7 @@ class Orders:
             return
         self._note_origin(order, report, None if cum_qty is None else cum_qty - change)
         qtys = None
-        if is_leg:  # its CumQty may be that of the spread, and so is only a lower bound for the leg
+        if is_leg:  # a leg may carry the spread's CumQty, which is only a lower bound for the leg's own
             if cum_qty is not None and report.action == "fill":
                 order.add_cum_qty(time, max(ZERO, cum_qty - change), cum_qty)
             cum_qty = None
@@ -303,7 +324,8 @@ class Orders:
             qtys = cum_qty, cum_qty
             order.has_counted_fill |= report.action == "fill"
         elif report.log_position is None or self._rules.profile.feed_heartbeats:
-            # A clearing record or a trade replay supplies a lost report, which may follow all others of its time.
+            # This comes from a clearing record or a trade replay, and has no CumQty. It may be the last of the reports
+            # with its time, so any CumQty is possible after it.
             qtys = ZERO, _UNBOUNDED
             if 0 <= order.last_time - time < infer_resolution_ns(time):
                 time = order.last_time
@@ -334,7 +356,7 @@ class Orders:
         insert_rows(connection, orders, rows)
 
     def _note_origin(self, order: OrderTotals, report: JournalEntry, before: Decimal | None) -> None:
-        """Note an order's account, and whether its first CumQty is excused. `before` is the CumQty before `report`."""
+        """Record an order's account, and decide `may_predate_log`. `before` is the CumQty before `report`."""
         if report.account and report.cum_qty is not None:
             order.account = report.account
         if order.may_predate_log:
@@ -348,12 +370,12 @@ class Orders:
             order.may_predate_log = self._has_known_origin(report, order.order_id, before - order.booked)
 
     def _has_known_origin(self, report: JournalEntry, order_id: str, earlier_qty: Decimal) -> bool:
-        """Return whether the quantity that precedes an order's first report is known not to be lost."""
+        """Return whether `earlier_qty`, which was filled before an order's first report, is known not to be lost."""
         is_early = self._log_start is not None and report.transact_time < self._log_start
         if is_early and report.is_status_answer:
-            return True  # a later status may include a fill that the log should have
+            return True  # the status is older than the log, so its fills are too
         if report.action in ("bust", "correction") and report.may_inherit_cum_qty:
-            return True  # its fill is booked under another OrderID
+            return True  # the amended fill is booked under another OrderID
         if not self._has_generations:
             return False
         _, generation, _, _ = self._rules.identify(report)
@@ -364,7 +386,7 @@ class Orders:
         return False
 
     def _count_legs(self, fill: JournalEntry, order_id: str | None) -> None:
-        """Count a fill or bust in the record that the legs of a spread order share."""
+        """Count a spread summary or a leg, whether fill or bust, in the order's legs record."""
         spread = self.find(replace(fill, multileg="leg"), order_id)
         if spread and spread.admit(fill.transact_time, None):
             spread.last_time = max(spread.last_time, fill.transact_time)

@@ -1,4 +1,4 @@
-"""Net positions at average cost, kept in execution order."""
+"""Computes net positions at average cost, by applying fills in execution order."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -37,9 +37,10 @@ class NetPosition(Struct):
     fills: int = 0
     quantity: Decimal = ZERO
     cost: Decimal = ZERO
-    """The cash paid for the open quantity. `realized_pnl - cost` is exactly the net cash of the fills.
+    """The cash paid for the open quantity.
 
-    Only `keep_price` at a change of the multiplier breaks that equation.
+    `realized_pnl - cost` is exactly the net cash of the fills, unless `keep_price` has rescaled the cost to a new
+    multiplier.
     """
     realized_pnl: Decimal = ZERO
     fees: Fees = ()
@@ -47,7 +48,7 @@ class NetPosition(Struct):
 
     @property
     def average_price(self) -> Decimal:
-        """The price at which closing would realize nothing, at the last fill's multiplier; 0 if flat."""
+        """The break-even price of the open quantity, at the last fill's multiplier; 0 if the position is flat."""
         with localcontext(EXACT):
             return (self.cost / (self.quantity * self.multiplier)).quantize(_QUANTUM) if self.quantity else ZERO
 
@@ -74,9 +75,10 @@ class NetPosition(Struct):
         self.quantity = self.cost = ZERO
 
     def change_multiplier(self, fill: JournalEntry, rules: BookingRules) -> None:
-        """Carry an open position over to the multiplier of the next fill. The decimal context must be EXACT.
+        """Convert an open position to the multiplier of the next fill. The decimal context must be EXACT.
 
-        Raises BookingError unless the config says how, because the wrong choice would show as realized PnL.
+        The config must say whether the position keeps its price or its cost, because a wrong guess would show up as
+        realized PnL. Raises BookingError if it does not.
         """
         rule = rules.find_open_position_rule(self.symbol, decode_time(self.sort_key), decode_time(fill.sort_key))
         if rule == "keep_price":
@@ -93,9 +95,11 @@ class NetPosition(Struct):
 def update_positions(connection: Connection, changes: Iterable[JournalEntry], rules: BookingRules) -> None:
     """Update net positions after the journal was written.
 
-    `changes` holds new entries, and both versions of changed ones, if their status is `booked`. If they all follow a
-    position's last fill, they are added to it. Otherwise the position is recomputed from an earlier checkpoint.
-    A settlement follows all fills, whenever they arrive, so no checkpoint includes it.
+    `changes` has the new entries, and the old and new version of each changed entry, but only those with the status
+    `booked`. If a position's changes are all later than its last fill, they are simply added. Otherwise the position is
+    recomputed from an earlier checkpoint.
+
+    A settlement is applied after all fills, even those that arrive later. Checkpoints therefore never include it.
     Raises BookingError as `change_multiplier` does.
     """
     groups: defaultdict[tuple[str, str], list[JournalEntry]] = defaultdict(list)

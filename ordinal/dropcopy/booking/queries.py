@@ -26,7 +26,7 @@ class PositionRow(TypedDict):
     average_price: str
     realized_pnl: str
     fees: str | None
-    """None if they are in several currencies."""
+    """The total fees, or None if they are in several currencies."""
     fees_by_currency: dict[str, str]
     """The key is empty for fees whose currency was not reported."""
 
@@ -140,7 +140,7 @@ def read_order_mismatches(connection: Connection) -> list[str]:
 
 def describe_pending_amendment(connection: Connection) -> str | None:
     """Describe a bust or correction whose fill is unknown, if there is one. The books are then incomplete."""
-    is_pending = text("status = 'pending'")  # a parameter would not match the partial index
+    is_pending = text("status = 'pending'")  # literal SQL, because a bound parameter would not use the partial index
     query = select(fill_journal).where(is_pending).order_by(fill_journal.c.transact_time).limit(1)
     if (row := connection.execute(query).first()) is None:
         return None

@@ -1,6 +1,7 @@
-"""Compares a file of clearing records with the books, books the missing ones and resolves the holes that it covers.
+"""Compares a file of clearing records with the books, and books the missing records.
 
-See docs/drop-copy/booking.md.
+The operator may also name holes. They are resolved if the file covers their whole period and agrees with the books. See
+docs/drop-copy/booking.md.
 """
 
 import hashlib
@@ -44,9 +45,9 @@ from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.dropcopy.remedies import format_accept_loss
 
 TOLERANCE_NS = 30 * SECOND_NS
-"""How far a TransactTime may be from the arrival of its message, through the delay and the venue's clock."""
+"""The allowed difference between a message's TransactTime and its arrival time, for latency and clock skew."""
 _SEARCHED_ROWS = 10_000
-"""How many log rows on each side of a hole are evidence."""
+"""The number of log rows that are examined on each side of a hole."""
 _PAGE_ROWS = 1000
 _RECONNECT_TYPES = ("A", "5", "2", "4")  # Logon, Logout, ResendRequest and SequenceReset
 
@@ -63,7 +64,7 @@ _LAST_FILL_TIME = (
 
 
 class TimeSpan(NamedTuple):
-    """Two times. The text is rounded outward to seconds."""
+    """A period of time. `str` rounds its start down and its end up to whole seconds."""
 
     start: UtcNs
     end: UtcNs
@@ -74,7 +75,10 @@ class TimeSpan(NamedTuple):
 
 
 class HoleCoverage:
-    """The evidence that a file and the log give about some holes."""
+    """Checks that a clearing file covers the whole period of some holes, and so has every fill that they may hide.
+
+    docs/drop-copy/booking.md has the rules, under "Covering a hole".
+    """
 
     def __init__(self, connection: Connection, config: DropCopyConfig, path: Path, holes: Sequence[Row[Any]]) -> None:
         self._connection, self._path, self._holes = connection, path, holes
@@ -93,7 +97,7 @@ class HoleCoverage:
                 self._listed[self._rules.identify(record)] = record
 
     def check(self, stated: TimeSpan | None) -> None:
-        """Raise IngestionError unless the records or the operator's statement show that every hole is covered."""
+        """Raise IngestionError unless the file covers every hole. `stated` is the operator's `--covers` period."""
         for hole, period in zip(self._holes, self._periods, strict=True):
             remedy = "use a file that does"
             if self._file is None:
@@ -130,7 +134,8 @@ class HoleCoverage:
         if file.end >= period.end:
             return None
         if later:
-            # Skipped MsgSeqNums precede the fill after them, even if that fill was resent much later.
+            # The file reaches the hole's end if it lists the first fill after the hole. If the hole is a range of
+            # MsgSeqNums, that fill traded after the lost ones whatever its time, which may be long before its resend.
             is_after = hole.last_seq_num or later[0].transact_time >= period.end - TOLERANCE_NS
             if is_after and self._rules.identify(later[0]) in self._listed:
                 return None
@@ -140,7 +145,10 @@ class HoleCoverage:
         return "it may be cut off within the hole" if lost_times else "none of them is from the hole or later"
 
     def _read_unbooked(self, hole: Row[Any]) -> tuple[set[Identity], list[JournalEntry]]:
-        """Return the reports around a hole that the consumer has not reached, and the new fills after it that stand."""
+        """Read the log around a hole, beyond the trade consumer's watermark.
+
+        Return the identities of all reports there, and the fills after the hole that are new and were not amended.
+        """
         watermark = read_watermark(self._connection, "trades")
         recorded, later, amended = set(), [], set()
         first = max(watermark + 1, hole.position - _SEARCHED_ROWS)
@@ -171,7 +179,7 @@ class HoleCoverage:
 
 
 def _find_period(connection: Connection, hole: Row[Any]) -> TimeSpan:
-    """Return the time from the last message that arrived in sequence before a hole until its detection."""
+    """Return a hole's period: from the last message that arrived in sequence until the hole was detected."""
     start = hole.detected_at
     for last in range(hole.position - 1, max(0, hole.position - _SEARCHED_ROWS), -_PAGE_ROWS):
         for row in reversed(read_log(connection, last - _PAGE_ROWS + 1, last)):
@@ -189,16 +197,16 @@ class Reconciliation:
     booked: int = 0
     matched: int = 0
     conflicts: int = 0
-    """Records that contradict the journal."""
+    """The number of records that contradict the journal."""
     unlisted: int = 0
-    """Booked fills within the file's period that the file lacks."""
+    """The number of booked fills within the file's period that the file lacks."""
     differences: list[str] = field(default_factory=list)
     """The first MAX_DIFFERENCES conflicts and unlisted fills."""
     resolved_holes: list[int] = field(default_factory=list)
 
     @property
     def confirms_books(self) -> bool:
-        """Whether the file and the books agree. An unlisted fill may be one whose bust was lost."""
+        """Whether the file and the books agree. Unlisted fills count against that, because their bust may be lost."""
         return self.booked + self.matched > 0 and not self.conflicts and not self.unlisted
 
 
@@ -215,9 +223,11 @@ def reconcile(
 ) -> Reconciliation:
     """Book the missing records of a CSV file, and resolve the given holes if no difference remains.
 
-    Each page is a transaction, so the service keeps running and an interrupted call can be repeated. Raise
-    InvalidInputError, before any change, for an invalid file or hole, and IngestionError for an unbookable record
-    or a file that does not cover a hole. `covers` is the operator's statement of the period for which it is complete.
+    Each page of records is a transaction, so the service can keep running, and an interrupted call can be repeated.
+    `covers` is the period for which the operator states that the file is complete.
+
+    Raises InvalidInputError, before any change, for an invalid file or hole. Raises IngestionError if a record cannot
+    be booked, or if the file does not cover a hole.
     """
     settings = BookingSettings(config)
     with database.read() as connection:
@@ -229,7 +239,8 @@ def reconcile(
         last_fill_time = None
         if open_holes := [hole for hole in read_open_holes(connection) if hole.id in hole_ids]:
             HoleCoverage(connection, config, path, open_holes).check(covers)
-            # The file must also overlap the books before the hole, unless its period is stated.
+            # Extend the compared period to the last fill that was booked from the log, so that the file must overlap
+            # the books before the hole. `covers` replaces this below.
             last_fill_time = connection.scalar(_LAST_FILL_TIME)
     total, start, end = 0, last_fill_time or 2**63, last_fill_time or 0
     if covers:
@@ -281,7 +292,11 @@ def _keep_records(connection: Connection, records: list[_Columns], now: UtcNs) -
 
 
 class _Comparison:
-    """A file may list a fill with its final values, or as reported and with its amendments, in any order."""
+    """Compares the records of a file with the journal, page by page.
+
+    A file may list a corrected fill in either of two ways: once with its final values, or with its original values and
+    separate records for the amendments. The records may be in any order.
+    """
 
     def __init__(self, rules: BookingRules) -> None:
         self._rules = rules
@@ -289,7 +304,10 @@ class _Comparison:
         self._listed: set[int] = set()
         """The IDs of the entries that the file mentions."""
         self._outdated: list[tuple[set[int], str]] = []
-        """For each amended fill: the amendments of which the file must list one, and the conflict otherwise."""
+        """An item for each amended fill that the file lists with its original values.
+
+        The item has the IDs of the fill's final amendments, and the conflict to report if the file lists none of them.
+        """
         self._new_lines: dict[int, int] = {}
         """The line of each new fill, by `_hash_values`."""
 
@@ -383,7 +401,7 @@ def _with_booked_fee(entry: JournalEntry) -> JournalEntry:
 
 
 def _is_final_version(record: JournalEntry, fill: JournalEntry, amendment: JournalEntry) -> bool:
-    """Return whether a record is a fill with the values of its correction, and the time of either."""
+    """Return whether a record lists a fill with its corrected values, at the time of the fill or of the correction."""
     if record.action != "fill" or amendment.action != "correction":
         return False
     time = fill.transact_time if is_same_time(fill.transact_time, record.transact_time) else amendment.transact_time

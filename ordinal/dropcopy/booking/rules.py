@@ -36,14 +36,14 @@ class BookingRules:
         resets = [self._calendar.previous_reset(time), self._calendar.next_reset(time)]
         resets += map(to_nanoseconds, self.profile.unscheduled_resets)
         start, end = max(reset for reset in resets if reset <= time), min(reset for reset in resets if reset > time)
-        self._generations = [(start, end), *self._generations[:31]]  # the calendar is slow
+        self._generations = [(start, end), *self._generations[:31]]  # a cache, because calendar lookups are slow
         return start
 
     def identify(self, entry: JournalEntry) -> Identity:
-        """Return the value that all reports of one execution share.
+        """Return an entry's identity, which all reports of the same execution share.
 
-        It omits liquidity, which some sources lack. It derives the generation again instead of using the stored one,
-        so that a change of the calendar cannot make a booked fill look new.
+        The identity omits liquidity, because some sources do not report it. The generation is computed from the current
+        reset calendar, not read from the entry. Otherwise a change of the calendar could make a booked fill look new.
         """
         if entry.identity is None:
             side, symbol = entry.side if self._per_side else "", entry.symbol if self._per_symbol else ""
@@ -83,21 +83,24 @@ class BookingRules:
         raise BookingError(f"ExecID {fill.exec_id} precedes every [[instrument]] of {fill.symbol}; add an earlier one")
 
     def find_open_position_rule(self, symbol: str, after: UtcNs, until: UtcNs) -> str | None:
-        """Return `open_positions` of the symbol's last entry that sets it and takes effect between two times."""
+        """Return the latest `open_positions` among the symbol's [[instrument]] tables that start between two times."""
         for effective_at, terms in self._list_terms(symbol):
             if after < effective_at <= until and terms.open_positions:
                 return terms.open_positions
         return None
 
     def _list_terms(self, symbol: str) -> list[tuple[UtcNs, InstrumentTerms]]:
-        """Return the entries that apply to a symbol, latest first."""
+        """Return the [[instrument]] tables that apply to a symbol, latest first, each with its effective time."""
         if symbol in self._terms:
             return self._terms[symbol]
         return next((self._terms[name] for name in self._patterns if symbol.startswith(name[:-1])), [])
 
 
 def _check_units(fill: JournalEntry, contract: dict[bytes, str], terms: InstrumentTerms | None) -> None:
-    """Raise BookingError if a report shows that its value is not quantity times price times the default multiplier."""
+    """Raise BookingError if a report's units show that quantity * price * multiplier would not be its value.
+
+    An example is a price in percent, in a symbol for which the config states no multiplier.
+    """
     price_type, multiplier = contract.get(Tag.PRICE_TYPE, _PER_UNIT), contract.get(Tag.CONTRACT_MULTIPLIER, "1")
     if price_type not in (_PER_UNIT, _PERCENT):
         raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")

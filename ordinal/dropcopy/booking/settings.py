@@ -42,7 +42,7 @@ READING_KEYS = (
 )
 """The keys of [profile] and [booking] that determine which entries a message or clearing record yields."""
 _FILL_GROUPS_KEY = "profile.fill_exec_ids"
-"""Release 1.0 stored no value for this key, and ignored every FillsGrp(1362)."""
+"""The key whose absence from the stored settings marks books of release 1.0, which ignored every FillsGrp(1362)."""
 _FILL_GROUPS_IGNORED = "the books were made by release 1.0, which may have ignored the FillsGrp(1362) of a report"
 _PAGE_ROWS = 2000
 _RESTORE = "restore the value, or"
@@ -72,12 +72,13 @@ class BookingSettings:
         self._compared: tuple[object, ...] = ()
         self._conflict: str | None = None
         self._reread_to: dict[tuple[str, str], int] = {}
-        """For a key and its stored value: the log position up to which the new value makes no difference."""
+        """By changed key and old value: the log position up to which the old and new values yield the same entries."""
 
     def find_conflict(self, connection: Connection) -> str | None:
-        """Describe a setting that would have led to other books, and the remedies. Return None if there is none.
+        """Describe a changed setting that would have produced different books, with the remedies, or return None.
 
-        After an edit of READING_KEYS, the first call reads the whole log. Make that call without a write lock.
+        After an edit of one of the READING_KEYS, the first call reads the whole log. Do not hold a write lock for that
+        call.
         """
         stored = connection.execute(_STORED).first()
         revision = stored.revision if stored else 0
@@ -94,7 +95,7 @@ class BookingSettings:
         return self._conflict
 
     def store(self, connection: Connection, is_forced: bool = False) -> None:
-        """Remember these settings. If `is_forced`, processes that are running with others stop booking."""
+        """Store these settings. With `is_forced`, any running process that has different settings stops booking."""
         values = {"settings": self._text, "digest": self._digest}
         if (stored := connection.execute(_STORED).first()) is None:
             connection.execute(insert(booking_settings).values(**values, revision=int(is_forced)))
@@ -123,7 +124,8 @@ class BookingSettings:
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))
                 matters = connection.execute(select(net_positions).where(accounts)).first() is not None
             elif key == _FILL_GROUPS_KEY and key not in old:
-                # Only Ordinal has feed heartbeats, and its release 1.0 never sent a group of fills.
+                # Pruned messages may have had a FillsGrp, unless the venue is Ordinal, whose release 1.0 never sent
+                # one. Only Ordinal has feed heartbeats.
                 may_have_pruned_groups = is_pruned and not self._config.profile.feed_heartbeats
                 if may_have_pruned_groups or self._changes_entries(connection, old_config, key, None):
                     return f"{_FILL_GROUPS_IGNORED}; {remedy}"
@@ -154,7 +156,7 @@ class BookingSettings:
                 if is_about_groups and b"\x011365=" not in row.raw:  # FillQty
                     continue
                 before, after = (_describe(partial(it.read, row.msg_type, row.raw), config) for it, config in readers)
-                if before is not None and before != after:  # an unbookable message was skipped
+                if before is not None and before != after:  # None: it was unbookable, and so was skipped
                     return True
             self._reread_to[progress_key] = last
         return False
@@ -214,7 +216,10 @@ def _find_changed_terms(connection: Connection, old: DropCopyConfig, new: DropCo
 
 
 def _sample_fills(connection: Connection, position: Row[Any], times: list[UtcNs]) -> Iterator[JournalEntry]:
-    """Yield a net position's first and last fill between each two times. The terms change only at those times."""
+    """Yield a net position's first and last fill in each interval between consecutive `times`.
+
+    These samples suffice, because an instrument's terms change only at those times.
+    """
     sort_key = fill_journal.c.sort_key
     fills = select(fill_journal).filter_by(account=position.account, symbol=position.symbol, status="booked").limit(1)
     for start, end in pairwise(times):
@@ -235,7 +240,7 @@ def _find_listed_terms(rules: BookingRules, fill: JournalEntry) -> _Terms | None
 
 
 def _infer_terms(fill: JournalEntry) -> _Terms:
-    """Return the terms of a fill whose instrument was never listed, or has been removed since."""
+    """Infer the multiplier and fee rate from a booked fill, for a symbol that has no [[instrument]]."""
     value = EXACT.multiply(EXACT.multiply(fill.quantity, fill.price.copy_abs()), fill.multiplier)
     has_rate = value and fill.fee and fill.reported_fee is None
     return fill.multiplier, EXACT.divide(fill.fee[0][1], value) if has_rate else ZERO

@@ -31,7 +31,7 @@ def accept_hole(database: Database, hole_id: int, who: str, why: str, now: UtcNs
 
 
 def discard_amendment(database: Database, entry_id: int, who: str, why: str, now: UtcNs) -> str:
-    """Discard a bust or correction for good, and describe it. Raise IngestionError unless it waits for its fill."""
+    """Discard a pending bust or correction for good, and describe it. Raise IngestionError if it is not pending."""
     with database.write(exclude="trades") as connection:
         discard = update(fill_journal).filter_by(id=entry_id, status="pending").values(status="discarded")
         if (entry := connection.execute(discard.returning(fill_journal)).first()) is None:
@@ -65,8 +65,8 @@ def accept_config_change(database: Database, config: DropCopyConfig, who: str, w
 def accept_order(database: Database, config: DropCopyConfig, order_id: str, who: str, why: str, now: UtcNs) -> str:
     """Accept the books of an order although its CumQty contradicts them, and describe the contradiction.
 
-    The order's later reports are compared again. `all` stands for every such order. Raises IngestionError if there
-    is none.
+    The order's later reports are still checked. An `order_id` of `all` accepts every order with a mismatch. Raises
+    IngestionError if no such order has a mismatch.
     """
     accepted = []
     with database.write(exclude="trades") as connection, localcontext(EXACT):
@@ -87,8 +87,8 @@ def accept_order(database: Database, config: DropCopyConfig, order_id: str, who:
 def accept_stop(database: Database, position: int, who: str, why: str, now: UtcNs) -> str:
     """Let consumers skip the rows that stop them at `position`, and describe the stop.
 
-    Every consumer skips a row that is missing or marked unreadable. Only the stopped consumer skips any other row.
-    Raises IngestionError unless a consumer has stopped there, so that a mistyped position cannot discard a fill.
+    If the row is missing or unreadable, every consumer will skip it. Otherwise only the stopped consumer will. Raises
+    IngestionError unless a consumer has stopped there, so that a mistyped position cannot discard a fill.
     """
     state, log = consumer_watermarks.c, dropcopy_log.c
     with database.write() as connection:

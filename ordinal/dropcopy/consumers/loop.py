@@ -1,4 +1,4 @@
-"""Feeds the log to a consumer in pages, and commits its watermark with its work."""
+"""Passes the log to a consumer in pages, and commits the consumer's work and its watermark in one transaction."""
 
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
@@ -31,7 +31,7 @@ class Consumer(Protocol):
     """The work of a consumer. Any transaction may be rolled back, so its state belongs in the database."""
 
     def find_conflict(self, connection: Connection) -> str | None:
-        """Describe why the consumer's config forbids any further work on this database, if it does."""
+        """Describe how the consumer's config conflicts with this database, or return None. A conflict stops it."""
 
     def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Process one or more consecutive, readable rows of any MsgType.
@@ -57,17 +57,21 @@ class _Page(NamedTuple):
 
 
 class _Milestone(NamedTuple):
-    """A consumer that has processed `position` is current as of `current_at`, even if the log has grown since."""
+    """The end of the log and the source's `current_at`, as seen at one moment.
+
+    Once the consumer has processed `position`, it is current as of `current_at`. A consumer thus becomes current even
+    on a busy feed, whose end it may never reach.
+    """
 
     position: int
     current_at: UtcNs
 
 
 class ConsumerLoop:
-    """Runs a consumer under the name of the lock's role.
+    """Runs one consumer. The role of the lock is also the consumer's name.
 
-    A stop is stored for health checks, and derived again from its cause on each attempt. A restart therefore never
-    clears it, while a resolution or a repair does.
+    When the consumer cannot pass a position, the loop stores this *stop* for the health checks. Each step then checks
+    the cause again. A stop therefore ends when its cause is repaired or resolved, but never through a mere restart.
     """
 
     def __init__(self, lock: RoleLock, consumer: Consumer) -> None:
@@ -88,7 +92,8 @@ class ConsumerLoop:
             end, current_at, recovering = connection.execute(_SOURCE_STATE).one()
             page = self._read_page(connection, state.watermark, end, 1 if state.stop_code else PAGE_ROWS)
             conflict = self._consumer.find_conflict(connection)
-        # This stop is permanent: a growing log would hide its cause, and the new rows would be skipped.
+        # WATERMARK_AHEAD is permanent. Otherwise it would clear once the log grew past the watermark, and the consumer
+        # would have skipped the new rows below it.
         if state.watermark > end or state.stop_code == WATERMARK_AHEAD:
             detail = "the watermark was beyond the end of the log; restore the whole database from one backup"
             page = _Page(state.watermark, stop=_Stop(WATERMARK_AHEAD, state.watermark + 1, detail))
@@ -98,7 +103,8 @@ class ConsumerLoop:
             self._milestone = _Milestone(end, current_at)
         before: int = state.watermark
         stored_stop = _Stop(state.stop_code, state.stop_last_position, state.stop_detail) if state.stop_code else None
-        # Commit any change, and at least once a second to show liveness. Only a stop repeats this, with fewer rows.
+        # Commit any change, and at least once a second to show liveness. If the consumer stops within the page, retry
+        # with only the rows before the stop.
         while (page.watermark, page.stop) != (before, stored_stop) or abs(now - state.updated_at) >= SECOND_NS:
             try:
                 if not self._commit(page, before, conflict, end, now):
@@ -139,7 +145,11 @@ class ConsumerLoop:
         return _Page(rows[-1].position, rows)
 
     def _commit(self, page: _Page, before: int, conflict: str | None, end: int, now: UtcNs) -> bool:
-        """Return False, without a change, if another process has replaced the work since `step` read its state."""
+        """Process a page and store the new watermark, in one transaction.
+
+        Return False, and change nothing, if the watermark or the config conflict has changed since `step` read them. A
+        rebuild in another process can cause that.
+        """
         code, last_position, detail = page.stop or (None, None, None)
         current_at = None
         if self._milestone and page.watermark >= self._milestone.position and not page.stop:

@@ -1,9 +1,8 @@
-"""Replaces the books with those that the current config makes of the log.
+"""Rebuilds the books by booking the whole log again under the current config.
 
-The log, the reconciled records and the operator's decisions are first booked again into a scratch database.
-
-That uses the ordinary consumer, so there is no second booking path. The rows are then copied in one transaction.
-Renaming tables would be faster, but would lose PostgreSQL's grants and views.
+The log, the reconciled records and the operator's decisions are first replayed into a scratch database. The replay uses
+the ordinary trade consumer, so there is no second booking path. The scratch tables are then copied over the live ones
+in one transaction. Renaming tables would be faster, but would lose PostgreSQL's grants and views.
 """
 
 import json
@@ -58,7 +57,10 @@ _TRADES = select(consumer_watermarks).filter_by(name="trades")
 
 
 class ScratchBooks:
-    """Follows the database that each `live` connection reads. `lock` holds the role `trades` of the scratch one."""
+    """Replays the live database's log and reconciled records into a scratch database.
+
+    `lock` holds the role `trades` in the scratch database. Each `live` argument is a connection to the live database.
+    """
 
     def __init__(self, lock: RoleLock, config: DropCopyConfig, live: Connection, clearing: Path | None) -> None:
         self._lock, self._config, self._rules = lock, config, BookingRules(config)
@@ -79,16 +81,18 @@ class ScratchBooks:
             return scratch.execute(select(consumer_watermarks)).one()
 
     def advance(self, live: Connection, now: UtcNs, progress: Callable[[int, int], object]) -> bool:
-        """Book about a page. Return False at the end of the log, at an open hole and at a stop.
+        """Book the next page of the log or of the reconciled records. Return False if the replay cannot advance.
 
-        Raises IngestionError if a reconciled record cannot be booked.
+        That happens at the end of the log, at an open hole and at a stop. Raises IngestionError if a reconciled record
+        cannot be booked.
         """
         state = self.read_state()
         end: int = live.execute(select(source.c.last_position)).scalar_one()
         for hole in read_open_holes(live, state.watermark, limit=1):
             end = hole.position - 1
         progress(state.watermark, end)
-        # A record returns to its place among the messages, because a later message may depend on it.
+        # Book each reconciled record at the watermark at which it was first booked, because a later message may depend
+        # on it.
         waiting = select(clearing_records).where(clearing_records.c.id > self._last_record_id)
         waiting = waiting.order_by(clearing_records.c.id)
         if record := live.execute(waiting.limit(1)).first():
@@ -105,14 +109,14 @@ class ScratchBooks:
         with self._lock.write() as scratch:
             scratch.execute(delete(dropcopy_log))
             insert_rows(scratch, dropcopy_log, rows)
-            # `recovering` suspends timeouts, because the end of this page is not the end of the log.
+            # `recovering` keeps lone halves from timing out. Their counterparts may be in a later page.
             scratch.execute(update(source).values(last_position=end, recovering=True))
         while self._loop.step(now):
             pass
         return bool(self.read_state().watermark > state.watermark)
 
     def finish(self, live: Connection, now: UtcNs) -> None:
-        """Book the rest of the log, and do the work that depends on time."""
+        """Book the rest of the log, and then run the consumer's sweep, which times out lone halves."""
         while self.advance(live, now, lambda done, total: None):
             pass
         end, in_sync_at = live.execute(select(source.c.last_position, source.c.in_sync_at)).one()
@@ -125,13 +129,14 @@ class ScratchBooks:
     def _copy_decisions(self, live: Connection, scratch: Connection) -> None:
         skips = select(resolutions).filter_by(kind="accepted", hole_id=None)
         insert_rows(scratch, resolutions, list(map(tuple, live.execute(skips))))
-        # The first epoch gives the age of the log, which decides whether an order may predate it.
+        # Copy the first epoch. It has the start time of the log, which decides whether an order may predate the log.
         insert_rows(scratch, epochs, list(map(tuple, live.execute(select(epochs).filter_by(epoch=1)))))
         orders = Orders(scratch, self._rules)
         for key, order in Orders(live, self._rules).read_accepted().items():
             orders.put(key, OrderTotals(order.order_id, order.symbol, order.side, accepted=order.accepted))
         orders.flush()
-        # A discarded amendment is entered first, so that its message or record is a duplicate without effect.
+        # Insert the discarded amendments in advance. When the replay reaches the message or record of one, it then
+        # finds a duplicate, and does not apply it.
         reader = MessageReader(self._config)
         for number, row in enumerate(live.execute(select(fill_journal).filter_by(status="discarded")).all(), 1):
             values = row._asdict() | {"id": number, "generation": self._rules.find_generation(row.transact_time)}
@@ -168,7 +173,7 @@ class ScratchBooks:
 
 
 def sweep_all(consumer: TradeConsumer, connection: Connection, now: UtcNs) -> None:
-    """Repeat the consumer's sweep, which handles one page, until it books nothing."""
+    """Repeat the consumer's sweep until it books nothing more. One sweep handles only one page."""
     last_id, before = select(func.max(fill_journal.c.id)), -1
     logging.disable(logging.WARNING)  # a replay would warn again about every placeholder in history
     try:
@@ -185,7 +190,10 @@ def describe_execution(entry: JournalEntry | Row[Any]) -> tuple[object, ...]:
 
 
 def _match_records(live: Connection, config: DropCopyConfig, path: Path) -> dict[int, str]:
-    """Find the record of a file that replaces each reconciled one. Other records of the file are not booked."""
+    """Match the records of a `--clearing` file to the reconciled records that they replace.
+
+    Return the replacements as JSON, by the ID in `clearing_records`. The file's other records are ignored.
+    """
     stored: defaultdict[tuple[object, ...], list[tuple[int, str]]] = defaultdict(list)
     for row in live.execute(select(clearing_records).order_by(clearing_records.c.id)):
         with suppress(BookingError):  # booking it will give the reason
@@ -212,7 +220,7 @@ def _match_records(live: Connection, config: DropCopyConfig, path: Path) -> dict
 
 
 class PositionChange(TypedDict):
-    """A net position that differs. `before` or `after` is None if it has no fills there."""
+    """A net position that the rebuild changes. `before` or `after` is None if those books have no fills for it."""
 
     account: str
     symbol: str
@@ -229,7 +237,7 @@ class Rebuild:
     removed: int
     changed: int
     first_position: int
-    """Where the log starts. Nothing was booked from the messages before it."""
+    """The first position still in the log. The pruned messages before it had booked nothing."""
     watermark_before: int
     watermark_after: int
     stop: str | None
@@ -248,8 +256,8 @@ def rebuild(
 ) -> Rebuild:
     """Book the log again, and replace the books in one transaction if `approve` accepts the differences.
 
-    The service may keep running. `clearing` is a CSV file that restates reconciled records. Raises IngestionError,
-    without any change, if the new books could lack a fill of the present ones or have one twice.
+    The service may keep running. `clearing` is a CSV file with replacements for reconciled records. Raises
+    IngestionError, without any change, if the new books might lose a fill or book one twice.
     """
     settings = BookingSettings(config)
     with closing(ScratchDatabase()) as scratch, scratch.lock("trades") as lock:
@@ -303,7 +311,10 @@ def rebuild(
 def _catch_up(
     database: Database, replay: ScratchBooks, progress: Callable[[int, int], object], clock: Callable[[], UtcNs]
 ) -> None:
-    """Approach the end of the log in short transactions. A live feed may never let the replay reach it."""
+    """Replay in short transactions until about a page is left.
+
+    It does not wait for the very end of the log, which a busy feed may keep moving.
+    """
     remaining = PAGE_ROWS + 1
 
     def note(done: int, total: int) -> None:
@@ -327,7 +338,7 @@ def _describe_stop(state: Row[Any]) -> str | None:
 
 
 def _check_progress(live: Connection, state: Row[Any], decisions: tuple[object, object]) -> int:
-    """Return the present watermark. Raise IngestionError unless the replay has everything that the books have."""
+    """Return the live watermark. Raise IngestionError if the replay lacks anything that the live books have."""
     if _read_last_decision_ids(live) != decisions:
         raise IngestionError("`reconcile`, `accept-loss` or `rebuild` has run meanwhile; repeat this command")
     present = live.execute(_TRADES).first()
@@ -347,7 +358,11 @@ def _check_progress(live: Connection, state: Row[Any], decisions: tuple[object, 
 def _check_records(
     live: Connection, new: Connection, replay: ScratchBooks, watermark: int, changed_keys: list[str]
 ) -> None:
-    """Raise IngestionError if a reconciled fill may belong to another symbol now, or is also booked from the log."""
+    """Raise IngestionError if the new config may have made a reconciled fill wrong.
+
+    Either the log now yields the same execution under another ID, or a new `profile.symbol_tag` has left the fill with
+    a symbol that no message uses.
+    """
     restated = {json.loads(text)["exec_id"] for text in replay.restated.values()}
     is_fill = (_ENTRY.action == "fill") & (_ENTRY.status != "busted")
     reconciled, symbols = {}, {}
@@ -393,7 +408,7 @@ def _compare_positions(live: Connection, new: Connection, config: DropCopyConfig
 
 
 def _compare_fills(live: Connection, new: Connection) -> tuple[int, int, int]:
-    """Count the booked entries that are added, removed and changed. An entry keeps its ExecID, side and time."""
+    """Count the added, removed and changed entries. Entries are matched by ExecID and `describe_execution`."""
     kept = removed = changed = 0
     for page in _read_pages(live, _IS_BOOKED):
         rebuilt = defaultdict(list)
@@ -415,7 +430,7 @@ def _swap(live: Connection, new: Connection, state: Row[Any]) -> None:
     for table in BOOK_TABLES:
         empty_table(live, table)
         copy_table(new, live, table)
-    # Only the running consumer may claim to be alive and current.
+    # Keep the live timestamps, so that a rebuild cannot make a dead consumer look alive and current.
     present = live.execute(_TRADES).first()
     liveness = {"updated_at": present.updated_at if present else 0, "current_at": present and present.current_at}
     live.execute(delete(consumer_watermarks).filter_by(name="trades"))

@@ -1,7 +1,8 @@
 """Copies the drop-copy log to Parquet files.
 
-Each file holds a fixed range of log positions and is replaced atomically as it grows, so repeating a page after a crash
-duplicates nothing. The files are never read: the watermark and the log alone determine what is written.
+Each file holds a fixed range of log positions, and is replaced atomically whenever it grows. Repeating a page after a
+crash therefore duplicates nothing. The files are never read back: the watermark and the log alone determine what is
+written.
 """
 
 from collections.abc import Callable, Sequence
@@ -58,7 +59,7 @@ class ReportingConsumer:
         """Return None: no setting changes the files."""
 
     def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
-        """Sync the rows to their files, before the loop commits the watermark. Raises ConsumerStopError."""
+        """Write and fsync the rows' files, before the loop commits the watermark. Raises ConsumerStopError."""
         import pyarrow
 
         for start, group in groupby(rows, lambda row: find_file_start(row.position)):
@@ -88,7 +89,8 @@ def rebuild_reporting(database: Database, config: DropCopyConfig, progress: Call
         starts = range(find_file_start(oldest), read_watermark(connection, "reporting") + 1, FILE_ROWS)
     written = 0
     for done, start in enumerate(starts, 1):
-        # Only the newest file is shared with the consumer. On SQLite, excluding it also blocks the recorder.
+        # Lock out the running consumer only for the newest file, which it also writes. On SQLite, that lock blocks the
+        # recorder too.
         with database.write(exclude="reporting") if start == starts[-1] else database.read() as connection:
             last = min(start + FILE_ROWS - 1, read_watermark(connection, "reporting"))
             rows, file = read_log(connection, start, last), _name_file(directory, start)
@@ -143,7 +145,7 @@ def _extract_tags(frame: bytes) -> list[str | None]:
 def _replace_file(file: Path, table: Any) -> None:
     from pyarrow import parquet
 
-    # Parquet readers ignore a leading dot. The next attempt overwrites what a crash leaves behind.
+    # Parquet readers ignore a file whose name starts with a dot. If a crash leaves it, the next write replaces it.
     temporary = file.with_name(f".{file.stem}.tmp")
     try:
         make_directory(file.parent)

@@ -1,4 +1,4 @@
-"""Deletes the oldest rows of the drop-copy log. With them go the records of orders that never traded."""
+"""Deletes the oldest rows of the drop-copy log, and the old records of orders that never traded."""
 
 import time
 from collections.abc import Callable
@@ -17,7 +17,7 @@ _POSITION = dropcopy_log.c.position
 
 
 class Pruned(NamedTuple):
-    """The number of rows deleted, the first log position kept, and the reason why it was kept."""
+    """The result of `prune`: the number of rows deleted, the first log position kept, and why it was kept."""
 
     rows: int
     first_position: int
@@ -49,7 +49,7 @@ def prune(database: Database, config: DropCopyConfig, before: UtcNs, progress: C
 
 def _pause(database: Database) -> None:
     if database.file:
-        time.sleep(0.02)  # SQLite's writers poll for the lock, so the recorder needs a gap
+        time.sleep(0.02)  # let the recorder take SQLite's write lock, for which it only polls
 
 
 def _find_limit(connection: Connection, config: DropCopyConfig, before: UtcNs) -> tuple[int, str]:
@@ -63,6 +63,7 @@ def _find_limit(connection: Connection, config: DropCopyConfig, before: UtcNs) -
     recent = select(_POSITION).where(keep > _POSITION, dropcopy_log.c.received_at >= before)
     if position := connection.scalar(recent.order_by(_POSITION).limit(1)):
         keep, reason = position, "the retention period"
-    if "reporting" in watermarks and keep and find_file_start(keep) < keep:  # a file is rewritten from all its rows
+    # Keep all rows of that reporting file, because the consumer rewrites a whole file from the log.
+    if "reporting" in watermarks and keep and find_file_start(keep) < keep:
         keep, reason = find_file_start(keep), f"{reason}, rounded down to a whole reporting file"
     return keep, reason

@@ -59,13 +59,14 @@ class TradeConsumer:
         try:
             journal.flush()
         except BookingError as error:
-            # Any row may be the cause. The loop tries again with the rows before the stop, and so finds it by halving.
+            # Any row of the page may be the cause, so report the middle one. The loop retries with the rows before it,
+            # which amounts to a binary search for the real cause.
             raise ConsumerStopError(rows[len(rows) // 2].position, error.code, reason_of(error)) from None
         if duplicates:
             _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
 
     def sweep(self, connection: Connection, now: UtcNs) -> None:
-        """Do what needs every report that has arrived: explain missing fills, and time out lone halves."""
+        """Match clearing records to orders that lack fills, and time out lone halves. Both need the whole log booked."""
         journal = Journal(connection, self._rules)
         bookkeeper = Bookkeeper(journal, self._rules)
         for order in journal.orders.read_mismatched(SWEPT_ORDERS).values():
@@ -79,7 +80,8 @@ class TradeConsumer:
         recovering, in_sync_at = connection.execute(select(source.c.recovering, source.c.in_sync_at)).one()
         if recovering:
             return
-        # A counterpart cannot arrive during an outage, so only the session's progress shows that it is overdue.
+        # Measure the timeout only up to the last time that the session was in sync, because a counterpart cannot arrive
+        # during an outage.
         until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND_NS)
         self._settings.store(connection)
         for fill in journal.load_lone_halves(until, PAGE_ROWS):

@@ -12,7 +12,10 @@ from ordinal.dropcopy.database.schema import Amount, FeesText, format_amount, fo
 _ENCODERS: dict[type, Callable[[Any], str]] = {Amount: format_amount, FeesText: format_fees}
 _COPIED_ROWS = 5000
 _STATEMENT_ROWS = 100
-"""Rows per INSERT on SQLite. Its driver gives up the GIL for each statement, and then waits for the other threads."""
+"""The number of rows per INSERT on SQLite.
+
+The driver releases the GIL for each statement, and must then wait to get it back. One row per statement would be slow.
+"""
 _Columns = dict[str, Sequence[Any]]
 
 
@@ -46,7 +49,8 @@ def _insert_columns(connection: Connection, table: Table, columns: _Columns) -> 
     rows = list(zip(*columns.values(), strict=True))
     if connection.dialect.name == "sqlite":
         statement, markers = f"INSERT INTO {table.name} ({names}) VALUES ", f"({', '.join('?' * len(columns))})"
-        # Only two lengths of statement, so that the driver's cache has both.
+        # Insert either _STATEMENT_ROWS rows or one row per statement, so that the driver need only cache two
+        # statements.
         whole = len(rows) - len(rows) % _STATEMENT_ROWS
         if batches := [tuple(chain(*rows[at : at + _STATEMENT_ROWS])) for at in range(0, whole, _STATEMENT_ROWS)]:
             connection.exec_driver_sql(statement + ", ".join([markers] * _STATEMENT_ROWS), batches)
@@ -60,7 +64,7 @@ def _insert_columns(connection: Connection, table: Table, columns: _Columns) -> 
 
 
 def is_among(connection: Connection, column: ColumnElement[str], values: Collection[str]) -> ColumnElement[bool]:
-    """Return `column IN values`, for texts without SOH. All values go into one parameter, which is much faster."""
+    """Return `column IN values` with a single bound parameter, which is much faster. No value may contain SOH."""
     if connection.dialect.name == "sqlite":
         return column.in_(select(func.json_each(json.dumps(list(values))).table_valued("value")))
     return column == any_(func.string_to_array("\x01".join(values), "\x01"))

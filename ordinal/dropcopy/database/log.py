@@ -1,4 +1,4 @@
-"""Reads of the drop-copy log and its holes, and the resolutions that let consumers continue."""
+"""Reads the drop-copy log and its holes, and writes the resolutions that let consumers continue."""
 
 import re
 from collections.abc import Sequence
@@ -14,9 +14,9 @@ from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 
 DATA_LOST = "DATA_LOST"
-"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/reference/fix.md)."""
+"""The Headline(148) of the News(B) in which Ordinal announces a data loss (docs/reference/fix.md)."""
 CONTRACT_SETTLED = b"CONTRACT_SETTLED"
-"""The Headline(148) of Ordinal's News(B) of a settlement (docs/drop-copy/drop-copy.md)."""
+"""The Headline(148) of the News(B) in which Ordinal announces a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")
 _LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
 _EXEC_ID = re.compile(r"(?P<partition>.+)-(?P<cause>\d{1,18})-T?\d{1,9}")
@@ -52,7 +52,8 @@ def read_open_holes(
 ) -> Sequence[Row[*tuple[Any, ...]]]:
     """Return the unresolved rows of `holes` beyond position `after`, in log order.
 
-    No consumer passes an open hole, so a watermark as `after` finds them all without reading history.
+    No consumer passes an open hole. Passing a watermark as `after` therefore finds all open holes, without reading the
+    old, resolved ones.
     """
     resolution = select(resolutions.c.id).where(resolutions.c.hole_id == holes.c.id).limit(1).scalar_subquery()
     query = select(holes).where(holes.c.position > after, resolution.is_(None))
@@ -71,10 +72,10 @@ def record_decision(connection: Connection, kind: str, who: str, why: str, now: 
 
 
 class LossKind(Enum):
-    """What the venue has lost, if that is the cause of an unrecoverable hole. It decides the remedy.
+    """The kind of data loss at the venue that caused an unrecoverable hole. It decides the remedy.
 
-    The table `holes` has no column for it, so it is stored as a mark before or after the text in `detail`. Each value
-    is that pair of marks. They are part of the database's format: rows of earlier releases have them too.
+    The table `holes` has no column for the kind, so it is encoded as a prefix or suffix of `detail`. Each value is that
+    prefix and suffix. Do not change them: databases of earlier releases contain them.
     """
 
     ALL_DATA = "", "; use a new database"
@@ -89,7 +90,7 @@ class LossKind(Enum):
 
 
 def decode_loss_kind(detail: str) -> LossKind | None:
-    """Return the kind of loss that a hole's `detail` is marked with, if any."""
+    """Return the kind of loss that is encoded in a hole's `detail`, if any."""
     for kind in LossKind:
         before, after = kind.value
         if detail.startswith(before) and detail.endswith(after):
@@ -98,9 +99,10 @@ def decode_loss_kind(detail: str) -> LossKind | None:
 
 
 class VenueLoss(NamedTuple):
-    """The venue lost the events that positions `first` to `last` of a partition caused.
+    """A range of events that the venue has lost, as its DATA_LOST News announces it.
 
-    They are later than `after`.
+    The lost events are those whose cause is at positions `first` to `last` of `partition`. They all happened after the
+    time `after`.
     """
 
     partition: str
@@ -119,7 +121,7 @@ class VenueLoss(NamedTuple):
 
 
 def parse_losses(text: str) -> list[VenueLoss]:
-    """Return the losses that a text lists."""
+    """Return the losses that the text of a DATA_LOST News lists."""
     return [
         VenueLoss(partition, int(first), int(last), parse_timestamp(after.encode()))
         for partition, first, last, after in _LOSS.findall(text)

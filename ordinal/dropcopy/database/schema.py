@@ -1,6 +1,6 @@
-"""The tables. Times are nanoseconds since 1970 UTC.
+"""The tables of the ingestion database. Times are nanoseconds since 1970 UTC.
 
-Triggers reject the statements in a table's `info["forbid"]`.
+A table's `info["forbid"]` lists statements, such as DELETE, that a trigger rejects on that table.
 """
 
 from decimal import Decimal
@@ -27,13 +27,13 @@ from sqlalchemy import (
 from sqlalchemy.types import TypeEngine
 
 Fees = tuple[tuple[str, Decimal], ...]
-"""Currencies in alphabetical order, each with an amount other than 0. The currency is empty if it was not reported."""
+"""Fees as (currency, amount) pairs, sorted by currency and without zero amounts. An unreported currency is empty."""
 
 VERSION = "0002"
-"""Increase this with every change of the tables, so that a database with other tables is refused."""
+"""The schema version. Increase it whenever a table changes, so that a database with the old tables is refused."""
 metadata = MetaData()
 
-# Only an INTEGER primary key is SQLite's row ID. It has 64 bits there.
+# The type of an integer primary key. SQLite uses the key as its row ID only if the type is INTEGER, which has 64 bits.
 _ROW_ID = BigInteger().with_variant(Integer(), "sqlite")
 _APPEND_ONLY = {"forbid": ("UPDATE", "DELETE")}
 
@@ -58,12 +58,14 @@ source = Table(
     Column("next_out", BigInteger, nullable=False, server_default="1"),
     Column("updated_at", BigInteger),  # refreshed every second while a recorder runs
     Column("connected", Boolean, nullable=False, server_default=text("false")),
-    Column("recovering", Boolean, nullable=False, server_default=text("false")),  # a resend or replay is due
-    Column("in_sync_at", BigInteger),  # the last message received with no resend due; the resend window starts here
-    Column("current_at", BigInteger),  # the last evidence that the feed delivers; never a FIX Heartbeat
+    Column("recovering", Boolean, nullable=False, server_default=text("false")),  # awaits a resend or replay
+    # When a message last arrived with no resend outstanding. The resend window starts at this time.
+    Column("in_sync_at", BigInteger),
+    Column("current_at", BigInteger),  # when the feed was last proved current; a FIX Heartbeat is no proof
     Column("reason", Text),  # why the source is not connected or not current
     Column("feed_state", Text),  # JSON: the totals that Ordinal's feed heartbeats are checked against
-    Column("logged_out_for", BigInteger),  # the scheduled reset at which the venue logged out in order, until a Logon
+    # The time of the scheduled reset for which the venue has logged out cleanly. The next Logon clears it.
+    Column("logged_out_for", BigInteger),
 )
 
 # An operator's statements that a quiet feed was current. The recorder adopts the latest one as `source.current_at`.
@@ -102,7 +104,8 @@ epochs = Table(
     info=_APPEND_ONLY,
 )
 
-# Sequence numbers that are accounted for although no message consumed them. A gap fill over these is not a hole.
+# Sequence numbers that are known to belong to session messages, although those were not received in sequence. A gap
+# fill over these numbers loses nothing, and so is not a hole.
 witness_ledger = Table(
     "witness_ledger",
     metadata,
@@ -114,7 +117,8 @@ witness_ledger = Table(
     info=_APPEND_ONLY,
 )
 
-# Messages may be missing before the log row at `position`. Consumers read that row only once the hole is resolved.
+# Each hole says that messages may be missing before the log row at `position`. Consumers read that row only once the
+# hole is resolved.
 holes = Table(
     "holes",
     metadata,
@@ -129,8 +133,8 @@ holes = Table(
     info=_APPEND_ONLY,
 )
 
-# Either resolves a hole, or lets a consumer (all of them if NULL) skip a range of log positions.
-# Any other decision has the range 0 to 0.
+# A row either resolves a hole, or lets a consumer skip a range of log positions (every consumer, if `consumer` is
+# NULL). Other operator decisions are stored here for the audit trail, with the range 0 to 0.
 resolutions = Table(
     "resolutions",
     metadata,
@@ -153,7 +157,7 @@ consumer_watermarks = Table(
     Column("name", Text, primary_key=True),
     Column("watermark", BigInteger, nullable=False),  # the last position processed
     Column("updated_at", BigInteger, nullable=False),  # refreshed every second while the consumer runs
-    Column("current_at", BigInteger),  # the latest `source.current_at` up to which everything is processed
+    Column("current_at", BigInteger),  # the latest `source.current_at` that the consumer has caught up with
     Column("stop_code", Text),  # a stop covers the positions from watermark + 1 to stop_last_position
     Column("stop_last_position", BigInteger),
     Column("stop_detail", Text),
@@ -219,7 +223,8 @@ def _partial_index(name: str, condition: str, *columns: str) -> Index:
     return Index(name, *columns, sqlite_where=text(condition), postgresql_where=text(condition))
 
 
-# Every fill, bust, correction, settlement and placeholder; see booking.entry. Never pruned: it makes replay safe.
+# Every fill, bust, correction, settlement and placeholder; see booking.entry. It is never pruned, so that a report is
+# recognized as a duplicate however late it is replayed.
 fill_journal = Table(
     "fill_journal",
     metadata,
@@ -261,7 +266,7 @@ fill_journal = Table(
     info={"forbid": ("DELETE",)},
 )
 
-# Every order that was reported; see booking.orders.Order, which `totals` holds as MessagePack.
+# Every order that was reported. `totals` holds a booking.orders.OrderTotals as MessagePack.
 orders = Table(
     "orders",
     metadata,
@@ -308,7 +313,7 @@ clearing_records = Table(
     "clearing_records",
     metadata,
     Column("id", _ROW_ID, primary_key=True, autoincrement=False),
-    Column("watermark", BigInteger, nullable=False),  # of the trade consumer at that time
+    Column("watermark", BigInteger, nullable=False),  # the trade consumer's watermark when the record was booked
     Column("booked_at", BigInteger, nullable=False),
     Column("record", Text, nullable=False),  # JSON: the columns of the CSV file
 )
@@ -318,7 +323,7 @@ booking_settings = Table(
     "booking_settings",
     metadata,
     Column("settings", Text, nullable=False),  # JSON
-    Column("digest", Text, nullable=False),  # of the whole [profile], [booking] and [[instrument]] tables
+    Column("digest", Text, nullable=False),  # a hash of the whole [profile], [booking] and [[instrument]] tables
     Column("revision", BigInteger, nullable=False),  # how often an operator has replaced the settings
 )
 

@@ -32,7 +32,8 @@ from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError,
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
-# Both ends detect a vanished peer within about 20 seconds. The server then releases that peer's role locks.
+# TCP keepalives let the client and the server detect a dead peer within about 20 seconds. The server then releases a
+# dead client's role locks.
 _CLIENT_DEFAULTS = {
     "connect_timeout": "5",
     "keepalives_idle": "5",
@@ -42,7 +43,8 @@ _CLIENT_DEFAULTS = {
 _SERVER_OPTIONS = (
     "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=5 -c tcp_user_timeout=20000"
     f" -c synchronous_commit=on -c lock_timeout={LOCK_TIMEOUT_S}s"
-    # Statistics and cached plans lag behind a fast-growing table, so the planner would scan or sort it for each page.
+    # Force the use of indexes. The planner's statistics lag behind a fast-growing table, so it would otherwise scan or
+    # sort the table for each page.
     " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_sort=off -c jit=off -c max_parallel_workers_per_gather=0"
 )
 
@@ -146,9 +148,11 @@ class Database:
 
     @contextmanager
     def write(self, exclude: str | None = None) -> Iterator[Connection]:
-        """Run a transaction that needs no role lock. It does not overlap any transaction of the role `exclude`."""
+        """Run a write transaction without a role lock. Transactions of the role `exclude` wait until it ends."""
         with self._translate_errors(), self.engine.connect() as connection, self._begin(connection):
-            if exclude:  # a step of 0 takes the row lock that RoleLock.write needs, without fencing its holder
+            # Lock the role's row, which blocks RoleLock.write. A step of 0 keeps the token, so the holder is not
+            # fenced.
+            if exclude:
                 connection.execute(_INCREMENT_TOKEN, {"name": exclude, "step": 0}).one()
             yield connection
 
@@ -165,7 +169,8 @@ class Database:
                     token = connection.execute(_INCREMENT_TOKEN, {"name": role, "step": 1}).scalar_one()
             yield RoleLock(self, role, token, connection)
             if not self.file:
-                # Closing also unlocks, but asynchronously, so an immediate successor could be rejected.
+                # Unlock explicitly. Closing the connection unlocks only asynchronously, so a process that takes the
+                # role right away could be refused.
                 with suppress(exc.DBAPIError):
                     connection.execute(select(func.pg_advisory_unlock_all()))
 
@@ -182,7 +187,7 @@ class Database:
     def _open_lock_file(self, stack: ExitStack, role: str) -> int:
         path = Path(f"{self.file}.{role}.lock")
         try:
-            make_directory(path.parent, 0o777)  # SQLite syncs only the entries inside it
+            make_directory(path.parent, 0o777)  # SQLite would not fsync a new directory's entry in its parent
             return stack.enter_context(path.open("a")).fileno()
         except OSError as error:
             raise self._unavailable(reason_of(error)) from error
@@ -191,7 +196,8 @@ class Database:
     def _begin(self, connection: Connection) -> Iterator[None]:
         with self._translate_errors(), ExitStack() as stack:
             if self.file:
-                # SQLite polls for its write lock, which wastes time and lets a busy thread starve the others.
+                # Queue this process's writers on a thread lock. SQLite only polls for its own write lock, which wastes
+                # time and lets a busy thread starve the others.
                 if not self._sqlite_writer.acquire(timeout=LOCK_TIMEOUT_S):
                     raise self._unavailable("database is locked")
                 stack.callback(self._sqlite_writer.release)
@@ -237,7 +243,7 @@ class RoleLock:
         if self._connection.invalidated:  # SQLAlchemy would reconnect, without the lock
             raise self.database._unavailable("the connection was lost")
         with self.database._begin(self._connection):
-            # The row lock makes a successor wait for this transaction.
+            # Lock the role's row, so that a process that takes over the role waits for this transaction.
             token = self._connection.scalar(select(roles.c.token).where(roles.c.name == self.role).with_for_update())
             if token != self._token:
                 raise RoleLockError(f"{self.role}: another process has taken this role in {self.database.name}")

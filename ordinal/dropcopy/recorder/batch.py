@@ -19,7 +19,7 @@ class HoleKind(StrEnum):
     TOTALS_MISMATCH = auto()
     HISTORY_REMOVED = auto()
     UNRECOVERABLE = auto()
-    """The only kind that the recorder never resolves."""
+    """A hole that needs an operator. The recorder may resolve holes of all other kinds."""
 
 
 @dataclass
@@ -72,7 +72,7 @@ class Hole(NamedTuple):
 
 
 class Resolution(NamedTuple):
-    """Resolves the recoverable holes in an inclusive range of log positions."""
+    """A resolution of all recoverable holes in an inclusive range of log positions."""
 
     first_position: int
     last_position: int

@@ -1,15 +1,20 @@
 """Checks an Ordinal feed against its feed heartbeats, and recovers missing fills (docs/drop-copy/drop-copy.md).
 
-A feed heartbeat whose totals match proves the holes before it empty. Otherwise the verifier adopts the venue's totals
-and requests the trades since the last match.
+For each stream, a feed heartbeat has the day's *totals*: the number of fills sent, and a digest of the ExecIDs. The
+verifier keeps the same totals for the reports that it has received. If the totals match, nothing is missing, and the
+open holes are proved empty. Otherwise the verifier continues from the venue's totals, and requests a replay of the
+trades since the last match.
 
-The totals cover one day. A new database therefore also requests the trades if it has not seen every earlier position:
-another client of the session may have received them. That is no hole, because many records of a stream are never
-copied, such as the responses to status requests. FIX 4.2 cannot request trades. There, a feed heartbeat with position 0
-precedes a session's first report, so the database that receives it has no earlier days to check.
+The totals cover only one day, so they tell a new database nothing about earlier days. Another client of the session may
+have received fills then. Unless the verifier has seen every earlier position, it therefore requests a replay of all
+trades. It opens no hole for this, because skipped positions are normal: many records of a stream, such as the responses
+to status requests, are never copied.
 
-The positions of a stream are the venue's ApplSeqNums, or HopRefIDs in FIX 4.4.
-Only rows, holes and resolutions have log positions.
+FIX 4.2 has no trade replay. Instead, the venue sends a feed heartbeat with position 0 before a session's first report.
+A database that receives this heartbeat knows that there are no earlier days to check.
+
+In this module, a stream's *position* is the venue's ApplSeqNum, or HopRefID in FIX 4.4. Only rows, holes and
+resolutions have log positions.
 """
 
 import re
@@ -34,7 +39,10 @@ from ordinal.dropcopy.database.log import (
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 
 _REPLAY_MARGIN_NS = 5 * SECOND_NS
-"""How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""
+"""How long before the last verified clock tick a replay starts.
+
+The margin is needed because the venue's ticks and reports travel in different streams, and may overtake each other.
+"""
 _RETRY_AFTER_NS = 5 * SECOND_NS
 _TIME_LENGTH = len("20260105-12:00:00.123")
 _TOTALS = re.compile(
@@ -53,7 +61,7 @@ _POSITION_TAGS = (
 
 
 class _Totals(NamedTuple):
-    """One stream in a feed heartbeat."""
+    """One stream's entry in a feed heartbeat."""
 
     position: int
     day: str
@@ -64,16 +72,16 @@ class _Totals(NamedTuple):
 
 
 _BEGINNING = _Totals(0, "none", 0, 0, 0, None)
-"""What precedes the first report of a FIX 4.2 session."""
+"""The totals in the feed heartbeat that the venue sends before the first report of a FIX 4.2 session."""
 
 
 class _Stream(msgspec.Struct):
-    """What was received from one ApplID."""
+    """The recorder's own totals and progress for one stream (ApplID)."""
 
     last_number: int = 0
     """The highest number from `_identify`. An event at or below it is a duplicate."""
     last_time: str = ""
-    """No event up to `last_number` has a later TransactTime. Its precision is milliseconds, as in FIX 4.2."""
+    """The latest TransactTime of the events up to `last_number`, cut to milliseconds, as FIX 4.2 sends it."""
     day: str = "none"
     fills: int = 0
     digest: int = 0
@@ -81,17 +89,23 @@ class _Stream(msgspec.Struct):
     heartbeat_day: str = "none"
     events_since_heartbeat: int = 0
     verified_position: int = 0
+    """The position up to which every fill is known to be in the log."""
     verified_time: UtcNs = 0
-    """Every fill up to `verified_position`, and every fill before this TransactTime, is in the log."""
+    """The TransactTime before which every fill is known to be in the log. A replay starts here."""
     needs_replay: bool = False
 
     def matches(self, totals: _Totals) -> bool:
-        """Whether the reports received on the day of the totals add up to them."""
+        """Return whether the fill count and digest of the received reports equal the venue's, for the venue's day."""
         received = (self.fills, self.digest) if totals.day == self.day else (0, 0)
         return received == (totals.fills, totals.digest)
 
     def is_covered_by(self, totals: _Totals) -> bool:
-        """Whether no event since the last feed heartbeat can be missing from a day that the totals omit."""
+        """Return whether matching `totals` would prove that nothing is missing since the last feed heartbeat.
+
+        The totals cover one day, so an event from the end of the previous day could be lost unnoticed. That is ruled
+        out if the day has not changed, if the new day began right after the last heartbeat, or if every position was
+        received.
+        """
         return (
             totals.day == self.heartbeat_day
             or totals.day_first_position == self.heartbeat_position + 1
@@ -107,7 +121,7 @@ class _FeedState(msgspec.Struct):
     last_not_delivered: tuple[str, int] = ("", 0)
     last_loss: str = ""
     first_hole: int = 0
-    """The log position from which holes await a proof or a replay; 0 if none do."""
+    """The log position of the first hole that awaits a matching feed heartbeat or a replay; 0 if there is none."""
     hole_kinds: set[HoleKind] = set()
 
 
@@ -137,7 +151,7 @@ class FeedVerifier:
         self.on_logon()
 
     def on_logon(self) -> None:
-        """Wait for a feed heartbeat. A replay does not survive a disconnect or a reset."""
+        """Start a new connection: drop any replay in progress, and wait for the next feed heartbeat."""
         self._replay: _Replay | None = None
         self.current_at: UtcNs | None = None
         """The time up to which the feed is known to be complete."""
@@ -147,7 +161,7 @@ class FeedVerifier:
 
     @property
     def is_recovering(self) -> bool:
-        """Whether holes await a proof, or a stream awaits a replay."""
+        """Whether a hole awaits a matching feed heartbeat, or a stream awaits a replay."""
         return self._state.first_hole > 0 or any(stream.needs_replay for stream in self._state.streams.values())
 
     def encode_state(self) -> str:
@@ -161,10 +175,10 @@ class FeedVerifier:
             self._state.first_hole = self._state.first_hole or hole.position
             self._state.hole_kinds.add(hole.kind)
             if hole.kind != HoleKind.TOTALS_MISMATCH:
-                self._replay = None  # it may not cover this hole
+                self._replay = None  # a replay that was requested earlier may not cover this hole
 
     def take_request(self, now: UtcNs) -> bytes | None:
-        """Return the body of a TradeCaptureReportRequest(AD) if a replay is needed and is making no progress."""
+        """Return the body of a TradeCaptureReportRequest(AD) if a replay must be requested, or retried after a stall."""
         replay = self._replay
         if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER_NS:
             return None
@@ -173,7 +187,7 @@ class FeedVerifier:
         return b"568=%b\x01569=1\x01%b" % (replay.request_id, dates)
 
     def on_message(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
-        """Process an application message with a new MsgSeqNum, and return what it reveals."""
+        """Process an application message with a new MsgSeqNum. Return any hole or resolution that follows from it."""
         if row.msg_type in ("8", "9", "r"):  # ExecutionReport, OrderCancelReject, OrderMassCancelReport
             return self._on_report(fields, row)
         if row.msg_type in ("AE", "AQ"):  # TradeCaptureReport, TradeCaptureReportRequestAck
@@ -185,7 +199,8 @@ class FeedVerifier:
             as_tags = {Tag.EXEC_ID: terms["exec_id"].encode(), Tag.TRANSACT_TIME: terms["time"].encode()}
             return self._on_report(fields | as_tags, row)
         if headline == b"HISTORY_REMOVED":
-            # The totals omit reports that were never sent, so they prove nothing about the listed ranges.
+            # Matching totals cannot clear the removed ranges, because the venue does not count reports that it never
+            # sent. So a range is lost unless it was verified earlier.
             is_lost = any(not self._is_verified(name, int(last)) for name, last in _LOST_RANGE.findall(text))
             return _build_hole(
                 row, HoleKind.UNRECOVERABLE if is_lost else HoleKind.HISTORY_REMOVED, f"HISTORY_REMOVED: {text}"
@@ -259,7 +274,9 @@ class FeedVerifier:
             self.reason = "a feed heartbeat is malformed, or covers several participants, which needs FIX 4.4 or later"
             return None
         if state.has_baseline and list(reported.values()) == [_BEGINNING]:
-            return None  # the venue may have lost only the session's journal; the next feed heartbeat decides
+            # Position 0 again: the venue may have lost only the session's journal, and not its trades. The next feed
+            # heartbeat will show which.
+            return None
         for name, stream in state.streams.items():
             if name in reported and reported[name].position < stream.heartbeat_position:
                 return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)
@@ -291,9 +308,10 @@ class FeedVerifier:
         return self._resolve("proved_empty", "the feed heartbeat's totals match", row) if self.is_recovering else None
 
     def _compare_and_adopt(self, reported: dict[str, _Totals], sent_at: UtcNs) -> list[str]:
-        """Mark and return the streams that a feed heartbeat does not confirm. Continue from the venue's totals."""
+        """Flag for replay, and return, the streams that a feed heartbeat does not confirm. Adopt the venue's totals."""
         state = self._state
-        # FIX 4.2 cannot replay an earlier day, so it relies on Ordinal never gap-filling an available report.
+        # FIX 4.2 cannot replay an earlier day, so it does not demand proof about earlier days after a gap fill. This is
+        # safe because Ordinal never gap-fills a report that it still has.
         unproved_kinds = state.hole_kinds - {HoleKind.GAP_FILL} if self._is_fix_4_2 else state.hole_kinds
         needs_proof = bool(unproved_kinds) or not state.has_baseline
         state.has_baseline = True
@@ -307,8 +325,9 @@ class FeedVerifier:
             lacks_reports = not stream.matches(totals)
             if lacks_reports or (needs_proof and not stream.is_covered_by(totals)):
                 differing.append(name)
-                # The adopted totals include the missing reports, which must not count again if they still arrive.
-                # Their times can only be estimated. If none is missing, the exact time stays, to reveal a wiped venue.
+                # The adopted totals include the missing reports. Treat those as received, so that they are not counted
+                # twice if they still arrive. Their latest time can only be estimated. If no report is missing, keep the
+                # exact `last_time`, which `_on_report` uses to detect a venue that has lost its data.
                 if lacks_reports and not self._is_fix_4_2 and totals.position > stream.last_number:
                     stream.last_number = totals.position
                     stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN_NS)[:_TIME_LENGTH].decode()
@@ -350,7 +369,7 @@ class FeedVerifier:
         return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
 
     def _on_loss_announced(self, text: str, row: LogRow) -> Hole | None:
-        """Forget the streams' positions, which the venue will reuse. It will not reuse ExecIDs."""
+        """Handle a DATA_LOST News. Forget the streams' positions, because the venue will reuse them, but not ExecIDs."""
         state = self._state
         is_repeated, state.last_loss = text == state.last_loss, text
         if is_repeated or not (state.streams or state.has_baseline):  # a new database has nothing that was lost
@@ -361,7 +380,8 @@ class FeedVerifier:
             for name, stream in state.streams.items()
         }
         state.has_baseline, state.last_not_delivered, self._replay = False, ("", 0), None
-        if HoleKind.UNANNOUNCED_RESET in state.hole_kinds:  # it is explained, and no sign of a new venue
+        # The announced loss explains the reset, which therefore does not suggest that the venue has started afresh.
+        if HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
             state.hole_kinds = state.hole_kinds - {HoleKind.UNANNOUNCED_RESET} | {HoleKind.SESSION_RESET}
         return _build_hole(row, HoleKind.UNRECOVERABLE, LossKind.LATEST_RECORDS.encode_detail(text))
 
@@ -371,7 +391,7 @@ class FeedVerifier:
         return self._give_up(LossKind.ALL_DATA.encode_detail(text), row)
 
     def _give_up(self, detail: str, row: LogRow) -> Hole:
-        """Leave the open holes to the operator, and return one more that explains why."""
+        """Stop recovering, which leaves the open holes to the operator. Return an unrecoverable hole that says why."""
         self._end_recovery()
         return _build_hole(row, HoleKind.UNRECOVERABLE, detail)
 

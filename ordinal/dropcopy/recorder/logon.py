@@ -1,4 +1,4 @@
-"""Completes the recorder's Logons with credentials, the profile's fields and a signature, and hides those secrets."""
+"""Adds credentials, the profile's fields and a signature to the recorder's Logons, and masks those secrets in text."""
 
 import re
 import runpy
@@ -12,7 +12,7 @@ from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 
 _HOOK_FUNCTION = "sign_logon"
 _MIN_SIGNATURE_BYTES = 8
-"""A shorter value from the hook, such as a length, is not a secret."""
+"""The minimum length at which a value from the Logon hook is masked. Shorter ones, such as lengths, are not secret."""
 _ECHOED_FIELD = re.compile(rb"(\x01(?:58|96|355|554|925)=)([^\x01]*)")
 _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items()}
 
@@ -31,8 +31,9 @@ class LogonBuilder:
         password, self._secret = source.read_password() or "", source.read_signing_secret()
         credentials = {Tag.USERNAME: (source.username or "").encode(), Tag.PASSWORD: password.encode()}
         self._fields = credentials | encode_values(profile.logon_fields)
-        self._fields.pop(Tag.RESET_SEQ_NUM_FLAG, None)  # the session sends it, because it must also reset its numbers
-        # An error may quote the secret, or only its first line.
+        # the FIX session adds this flag, because it resets its numbers too
+        self._fields.pop(Tag.RESET_SEQ_NUM_FLAG, None)
+        # Also mask the forms in which an error message may quote the secret: escaped, or one line of it.
         variants = self._secret, repr(self._secret)[1:-1], *self._secret.splitlines()
         secrets = password, profile.logon_fields.get(int(Tag.RAW_DATA)), *variants
         self._secrets = [secret.encode() for secret in secrets if secret]

@@ -39,8 +39,8 @@ _MAX_REJECTED_BACKOFF_S = 60
 async def run_recorder(config: DropCopyConfig, lock: RoleLock, stop: asyncio.Event) -> None:
     """Record until `stop` is set, then log out.
 
-    DatabaseUnavailableError and RoleLockError close the connection and propagate. Nothing uncommitted was
-    acknowledged, so the next call requests it again.
+    DatabaseUnavailableError and RoleLockError close the connection and propagate. No message is lost: the stored
+    sequence number covers only committed messages, so the next call asks the venue to resend the rest.
     """
     logon = LogonBuilder(config)
     # Leaving this block waits for a commit in progress, even after a cancellation.
@@ -82,7 +82,7 @@ class _Recorder:
         self._initiator = Initiator(self._settings, self._on_events)
         self._committing = asyncio.Lock()
         self._starting = ExitStack()
-        """Reports the wait for the first Logon."""
+        """Holds the context that logs a warning while the first Logon takes long. It is closed at that Logon."""
         self._disconnect_reason = "no answer yet"
 
     async def run(self) -> None:
@@ -102,7 +102,7 @@ class _Recorder:
         _log.warning("recorder: still starting after %d s; waits for a Logon from %s: %s", waited_s, venue, reason)
 
     async def _refresh(self) -> None:
-        """At least every second, show that the recorder is running and renew the evidence. Log out when it stops."""
+        """Commit a liveness update, adopt confirmations and send due requests, at least every second. Log out on stop."""
         period_s = min(1, self._config.monitoring.staleness_limit_s / PROBES_PER_LIMIT / 2)
         while not await wait_for_stop(self._stop, period_s):
             if confirmed_at := await asyncio.wrap_future(self._thread.submit(read_confirmation, self._lock)):
@@ -157,7 +157,8 @@ class _Recorder:
             self._recording.send_requests(self._initiator.send, time.time_ns())
 
     async def _commit(self) -> None:
-        # Not `async with`: after a failure, another commit would store sequence numbers beyond the lost rows.
+        # Not `async with`: after a failed commit, the lock must stay held. A later commit would store sequence numbers
+        # beyond the rows that were lost.
         await self._committing.acquire()
         state, batch = self._recording.take_batch(time.time_ns())
         await asyncio.wrap_future(self._thread.submit(commit_batch, self._lock, state, batch))
@@ -169,7 +170,7 @@ def load_state(lock: RoleLock) -> tuple[SourceState, int, set[int]]:
     with lock.write() as connection:
         state = SourceState(*connection.execute(select(*(source.c[it.name] for it in fields(SourceState)))).one())
         started_at = connection.scalar(select(epochs.c.started_at).filter_by(epoch=state.epoch))
-        number = witness_ledger.c.first_seq_num  # ahead of next_in, each row has one number
+        number = witness_ledger.c.first_seq_num  # from next_in on, each row covers a single number
         witnessed = connection.scalars(select(number).filter_by(epoch=state.epoch).where(number >= state.next_in))
         return state, started_at or 0, set(witnessed)
 

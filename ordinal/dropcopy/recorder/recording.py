@@ -1,11 +1,14 @@
-"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O.
+"""Turns session events into log rows, sequence epochs, witnesses, holes and liveness. Sans-I/O.
 
-A recorder knows three kinds of things, which differ in how long they last:
+A *witness* records that a MsgSeqNum belonged to a session message, such as a Logon that arrived out of sequence. A
+later gap fill over that number hides no fill, and so opens no hole.
 
-- `SourceState`, the epoch's start and the witnesses are committed with the rows, and survive a restart.
-- The other attributes of `Recording` last from one connection to the next, such as the Logons that were refused.
-- `_Connection` has what is true of one connection only. A disconnect replaces the whole object, so that nothing of
-  one connection can be taken for evidence about the next.
+The recorder's state has three lifetimes:
+
+- `SourceState`, the epoch's start time and the witnesses are committed with the rows, and survive a restart.
+- The other attributes of `Recording`, such as the refused Logons, survive a reconnect but not a restart.
+- `_Connection` lasts for one connection. A disconnect replaces the whole object, so that facts about one connection
+  cannot leak into the next.
 """
 
 import re
@@ -50,17 +53,17 @@ from ordinal.dropcopy.recorder.logon import LogonBuilder
 from ordinal.dropcopy.recorder.requests import Requests, Send, is_rejection
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
-"""Messages that cannot affect the books. A SequenceReset may stand in for one that does."""
+"""The MsgTypes that cannot affect the books. SequenceReset is not one, because it may replace a lost report."""
 _LOSS_HEADLINES = (b"HISTORY_REMOVED", b"NOT_DELIVERED", DATA_LOST.encode())
 _MAX_WITNESSED = 100_000
-"""The most sequence numbers witnessed ahead of the expected one. A gap fill over further ones is a hole."""
+"""The most witnesses kept ahead of the expected MsgSeqNum. A gap fill over any further numbers opens a hole."""
 _RESET_TOLERANCE_NS = 300 * SECOND_NS
 """How long after its scheduled time a venue may log the session out for a reset."""
 _EARLY_LOGOUT_NS = 10 * SECOND_NS
-"""How long before a reset a Logout counts as the scheduled one. It allows only for a difference between the clocks."""
+"""How long before a scheduled reset a Logout still counts as that reset's Logout. This allows for clock skew."""
 _MAX_REJECTION_BYTES = 500
 _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
-"""Most FIX engines name the number that they expect only in the Text(58) of their Logout."""
+"""Finds the expected MsgSeqNum in the Text(58) of a Logout, which is the only place where most FIX engines give it."""
 _WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
 
 
@@ -72,22 +75,25 @@ class _Connection:
     has_logged_on: bool = False
     """Whether the venue has accepted the Logon. It stays true after a Logout."""
     is_logout_requested: bool = False
-    """Whether this side ends the session."""
+    """Whether the recorder, and not the venue, has started the logout."""
     must_reconnect: bool = False
-    """Whether its sequence numbers have turned out wrong. Further messages are stored, but not interpreted."""
+    """Whether the sequence numbers have turned out to be wrong. Further messages are stored, but not interpreted."""
 
     is_reset_due: bool = False
-    """Whether the session was down at a scheduled reset, so that the next read starts an epoch."""
+    """Whether the session was down during a scheduled reset. The next read then starts a new epoch."""
     is_epoch_unused: bool = False
     """Whether this connection started an epoch that has no message yet. A reset then needs no further epoch."""
     is_resuming: bool = False
     """Whether the Logon continued stored sequence numbers, and no new application message has arrived since."""
     sequence_index: int = 0
-    """The session's count of resets, as of the last one that was handled."""
+    """The FIX session's count of sequence resets, up to the last reset that the recorder has handled."""
     highest_queued: int = 0
     """The highest MsgSeqNum of this epoch that has had to wait behind a gap."""
     skipped_msg_types: dict[int, bytes] = field(default_factory=dict)
-    """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
+    """The MsgType, by MsgSeqNum, of each queued message that the last SequenceReset skipped.
+
+    These messages are delivered as out of sequence, but they are new and must be processed.
+    """
 
     rejection: str = ""
     """The venue's last rejection of one of our messages, for the operator."""
@@ -96,10 +102,11 @@ class _Connection:
 
 
 class Recording:
-    """The decisions of one recorder. For each connection, call `prepare_logon`, `on_events` and `on_disconnected`.
+    """The recorder's logic, without I/O.
 
-    Call `send_requests` after each read and every second. Commit the result of `take_batch` before sending anything.
-    The last three arguments come from `load_state`.
+    For each connection, call `prepare_logon`, then `on_events` for each read, and finally `on_disconnected`. Call
+    `send_requests` after each read and every second. Commit the result of `take_batch` before sending anything. The
+    constructor's last three arguments come from `load_state`.
     """
 
     def __init__(
@@ -123,7 +130,7 @@ class Recording:
         """Whether the venue's last answer to a Logon was a rejection that needs an operator."""
         self._last_hole_at: UtcNs = 0
         self._refusals: set[int] = set()
-        """The MsgSeqNums with which the venue has refused Logons since its scheduled Logout."""
+        """The MsgSeqNums of the venue's refusals of our Logons, since its scheduled Logout."""
         self._connection = _Connection(Requests(config))
 
     @property
@@ -147,7 +154,7 @@ class Recording:
         return SequenceState() if connection.is_reset_due else SequenceState(0, state.next_in, state.next_out)
 
     def time_to_reset_ns(self, now: UtcNs) -> int:
-        """Return how long the next Logon must wait, because the scheduled Logout came just before its time."""
+        """Return how long the next Logon must wait for the scheduled reset, if the venue's Logout came just before it."""
         return min(max(0, (self._state.logged_out_for or 0) - now), _EARLY_LOGOUT_NS)
 
     def on_events(self, events: Sequence[Event], numbers: SequenceState, now: UtcNs) -> None:
@@ -174,28 +181,31 @@ class Recording:
             return
         if self._verifier and (request := self._verifier.take_request(now)):
             send(TRADE_CAPTURE_REPORT_REQUEST, request)
-        if connection.highest_queued < state.next_in:  # an answer would wait behind the gap
+        if connection.highest_queued < state.next_in:  # during a gap, the answer would only be queued
             connection.requests.send_due(send, state.current_at, now)
 
     def on_confirmation(self, confirmed_at: UtcNs, now: UtcNs) -> None:
-        """Adopt an operator's confirmation, unless a hole was detected after it, even one not yet committed."""
+        """Adopt an operator's confirmation, unless a hole was detected since. That hole may not be committed yet."""
         if not confirmed_at <= self._last_hole_at <= now:
             self._add_evidence(confirmed_at, now)
 
     def _add_evidence(self, current_at: UtcNs, now: UtcNs) -> None:
-        """Note that the feed was current at a time, unless later evidence exists. Feed heartbeats admit no other."""
+        """Record that the feed was current at `current_at`, unless there is newer evidence.
+
+        This does nothing for a feed with feed heartbeats, where only those count as evidence.
+        """
         known = self._state.current_at or 0
-        # Evidence lies in the future after the clock steps back.
+        # Stored evidence from the future does not count as newer. It is left over from before the clock stepped back.
         has_newer_evidence = current_at <= known <= now
         if 0 < current_at <= now and not has_newer_evidence and not self._verifier:
             self._state.current_at = current_at
 
     def on_logout_requested(self) -> None:
-        """Note that this side ends the session, so that the venue's reply is not taken for its scheduled Logout."""
+        """Note that the recorder is logging out, so that the venue's reply is not taken for its scheduled Logout."""
         self._connection.is_logout_requested = True
 
     def on_disconnected(self, reason: str) -> str:
-        """End a connection or an attempt, given the initiator's reason, if any. Return the reason for the operator."""
+        """Handle the end of a connection or a failed attempt, and return the reason to show to the operator."""
         state, connection = self._state, self._connection
         if connection.end_reason or reason:
             state.reason = connection.end_reason or reason
@@ -257,7 +267,7 @@ class Recording:
         if in_sequence:
             state.next_in, connection.is_epoch_unused = number + 1, False
         if not connection.has_logged_on and msg_type != LOGON:
-            # A venue may reuse the MsgSeqNum of a message that refuses a Logon, so that message is no witness.
+            # Do not witness a message that refuses a Logon, because the venue may reuse its MsgSeqNum for a report.
             if is_rejected or msg_type == LOGOUT:
                 self._on_logon_refused(number, fields.get(Tag.TEXT, b""), now)
             return
@@ -265,7 +275,8 @@ class Recording:
             state.logged_out_for = None  # the Logout before this message was not the end of the feed
         if problem:
             return
-        if is_rejected and not (self._verifier and msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK):  # it reports those
+        # The verifier itself reports a rejected trade replay.
+        if is_rejected and not (self._verifier and msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK):
             connection.requests.on_rejection(fields)
             self._describe_rejection(msg_type, fields.get(Tag.TEXT, b""))
         if msg_type == LOGOUT and in_sequence:
@@ -290,7 +301,8 @@ class Recording:
             self._find_evidence(fields, row.received_at)
 
     def _find_evidence(self, fields: Fields, now: UtcNs) -> None:
-        sent_at = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME, b"")  # a resend proves nothing new
+        # A resent message shows only that the feed was current when it was first sent.
+        sent_at = fields.get(Tag.ORIG_SENDING_TIME) or fields.get(Tag.SENDING_TIME, b"")
         if fields.get(Tag.MSG_TYPE) == b"n" and self._profile.wrapped_reports:
             fields = dict(reversed(_WRAPPED_FIELD.findall(fields.get(Tag.XML_DATA, b""))))
         msg_type = fields.get(Tag.MSG_TYPE, b"")
@@ -344,7 +356,7 @@ class Recording:
                 self._append(number, b"", self._logon.mask_frame(frame), problem, now)
                 state.next_in = number + 1
             case SeqNumTooLow(expected, received):
-                row = self._batch.rows.pop()  # it belongs to the new epoch, after the hole
+                row = self._batch.rows.pop()  # append this row again below, in the new epoch and after the hole
                 state.last_position -= 1
                 self._on_unannounced_reset(f"it sent MsgSeqNum {received} instead of {expected}", now)
                 msg_type = (row.msg_type or "").encode()
@@ -352,7 +364,8 @@ class Recording:
                 if msg_type in _HARMLESS_TYPES:
                     self._witness(received, now)
             case ResendRequested(begin=1) if connection.is_resuming:
-                # This is the only sign of a reset after which the venue's numbers have overtaken ours.
+                # If the venue has reset, and its new numbers have already passed the one we expect, its MsgSeqNum is
+                # not too low. This request is then the only sign of the reset.
                 self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
 
     def _on_logon_refused(self, number: int, text: bytes, now: UtcNs) -> None:
@@ -361,7 +374,8 @@ class Recording:
             self._refusals.add(number)
         expected = None if self._profile.resets_at_logon else _EXPECTED_SEQ_NUM.search(text)
         if expected and int(expected[1]) >= state.next_out:
-            # ResetSeqNumFlag would also work, but would discard the messages that we need resent.
+            # Continue with the number that the venue expects. A reset with ResetSeqNumFlag would also get us logged on,
+            # but would discard the messages that the venue must resend.
             connection.end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
             state.next_out, connection.must_reconnect = int(expected[1]), True
             if state.next_in > 1:
@@ -376,7 +390,7 @@ class Recording:
     # Gaps.
 
     def _witness(self, number: int, now: UtcNs) -> None:
-        """Note an administrative message whose MsgSeqNum is not consumed yet, because the venue will gap-fill it."""
+        """Record a session message that arrived ahead of sequence, so that the later gap fill over it opens no hole."""
         if number >= self._state.next_in and number not in self._witnessed and len(self._witnessed) < _MAX_WITNESSED:
             self._witnessed.add(number)
             self._batch.witnesses.append(Witness(self._state.epoch, number, number, "administrative", now))
@@ -416,7 +430,8 @@ class Recording:
         is_first_session = is_ours and state.next_in == 1 and not self._witnessed and not state.in_sync_at
         if connection.is_epoch_unused or is_first_session:
             return  # there was no session to lose messages from
-        # Even in session, no later MsgSeqNum can show whether the last messages before the reset arrived.
+        # Even a reset in a live session opens a hole. No later MsgSeqNum can show whether the last messages before the
+        # reset have arrived.
         cause = (
             "our Logon reset the sequence numbers, so the venue"
             if is_ours
@@ -471,7 +486,11 @@ class Recording:
         return reset is not None and until is not None and now < until.next_reset(reset)
 
     def _end_no_trading_period(self, now: UtcNs) -> None:
-        """Handle a Logon. An earlier attempt may have started the epoch without a hole, expecting to be in time."""
+        """End the no-trading period at a successful Logon.
+
+        A failed attempt during the period may have started the new epoch without a hole, because nothing could have
+        traded yet. If the Logon succeeds only after the period, that hole is added here.
+        """
         state = self._state
         if self._is_trading_paused(now):
             for number in sorted(self._refusals):

@@ -1,6 +1,7 @@
 """The recorder's application-level requests on one connection: the subscription and the probes. Sans-I/O.
 
-An answer shows that the feed was current when its request was sent, however late it arrives.
+An answer proves that the feed was current at the time when its request was sent. A late answer therefore proves only
+that earlier time.
 """
 
 from collections import deque
@@ -20,7 +21,7 @@ from gateway.fix.dictionary.tags import (
 from ordinal.dropcopy.config import DropCopyConfig, encode_values
 
 PROBES_PER_LIMIT = 3
-"""Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""
+"""The number of probes per `staleness_limit_s` on a quiet feed. One slow answer must not close the order gate."""
 _ID_PREFIX = b"DC-"
 _RESUBSCRIBE_AFTER_NS = 30 * SECOND_NS
 
@@ -54,7 +55,8 @@ class Requests:
         self._profile = config.profile
         self._interval_ns = round(config.monitoring.staleness_limit_s * SECOND_NS / PROBES_PER_LIMIT)
         self._subscription: _Request | None = None
-        self._probes: deque[_Request] = deque(maxlen=PROBES_PER_LIMIT + 1)  # an answer to an older one is stale
+        # answers to older probes are too stale to matter
+        self._probes: deque[_Request] = deque(maxlen=PROBES_PER_LIMIT + 1)
 
     @property
     def subscription_problem(self) -> str | None:
@@ -69,7 +71,7 @@ class Requests:
         return f"waiting for {request.reports_due} trade reports of the subscription" if request.reports_due else None
 
     def send_due(self, send: Send, current_at: UtcNs | None, now: UtcNs) -> None:
-        """Subscribe and probe after the Logon, and probe again whenever the evidence at `current_at` gets old."""
+        """Send the subscription and a probe after the Logon, and another probe whenever `current_at` gets old."""
         fields, probe, last = self._profile.subscription, self._profile.probe, self._subscription
         if fields is not None and (
             last is None or (last.is_rejected and abs(now - last.sent_at) >= _RESUBSCRIBE_AFTER_NS)
@@ -88,7 +90,10 @@ class Requests:
         return probe is not None and fields.get(b"%d" % probe.request_id_tag, b"").startswith(_ID_PREFIX + b"P")
 
     def on_rejection(self, fields: Fields) -> None:
-        """Note a rejection, which is never evidence: a venue's gateway can send one while its feed is down."""
+        """Mark the request that a rejection refers to as rejected.
+
+        A rejection never proves the feed current, because a venue's gateway can send one while its feed is down.
+        """
         number = parse_seq_num(fields, Tag.REF_SEQ_NUM)
         for request in self._list_requests():
             request_id = fields.get(request.id_tag) or fields.get(Tag.BUSINESS_REJECT_REF_ID)
@@ -104,7 +109,8 @@ class Requests:
         answered_at = None
         for request in self._list_requests():
             request_id = fields.get(request.id_tag)
-            # Some venues repeat the ID of a subscription only in its acknowledgement, or send none.
+            # A trade report without a request ID counts toward the subscription. Some venues echo the ID only in the
+            # acknowledgement, or not at all.
             is_implied = request is self._subscription and request_id is None and msg_type == TRADE_CAPTURE_REPORT
             is_implied = is_implied and fields.get(Tag.POSS_DUP_FLAG) != b"Y"
             if request.is_rejected or not (request_id == request.id or is_implied):
