@@ -180,8 +180,7 @@ class _Trial:
         self._groups: dict[tuple[str, str], StopGroup] = {}
         self._next_seq_num: int | None = None
         self._epoch_start = 0
-        """The index in `result.gaps` of the first gap since the last sequence reset. A resend cannot fill older gaps.
-        """
+        """The index in `result.gaps` of the first gap since the last sequence reset. Older gaps cannot be filled."""
         self.result = LogCheck()
         self.other_session = ""
 
@@ -240,7 +239,10 @@ class _Trial:
         return self.result
 
     def _book_rows(self) -> None:
-        """Book the buffered rows. A stop rolls back its whole page, so pages shrink after a stop and then grow again."""
+        """Book the buffered rows.
+
+        A stop rolls back its whole page. Pages therefore shrink after a stop, so that many stops repeat little work.
+        """
         rows, size = self._rows, self._page_rows
         while page := rows[:size]:
             try:

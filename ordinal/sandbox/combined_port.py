@@ -18,7 +18,7 @@ from gateway.sessions.replayer import ReportSource
 
 
 class CombinedApplication:
-    """Gives each session a handler of both applications. See Application for the methods."""
+    """Combines the order-entry and market data applications for each session. See Application for the methods."""
 
     def __init__(self, orders: Application, market_data: Application) -> None:
         self._orders = orders
@@ -32,7 +32,7 @@ class CombinedApplication:
         return self._orders.validate_logon(session, now)
 
     async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
-        session.intake = None  # a rule may leave any number of requests without a response
+        session.intake = None  # no limit on requests in flight: a rule may never answer them
         orders = await self._orders.open_session(session, owned)
         return _CombinedHandler(orders, await self._market_data.open_session(session, owned))
 
@@ -78,7 +78,7 @@ class _CombinedHandler(SessionHandler):
 
 
 class _CombinedBacklog:
-    """The ReportSource of both handlers. Only the reports are journalled, and they precede pending snapshots."""
+    """The ReportSource for both handlers. Execution reports go out before pending snapshots, which are not resent."""
 
     def __init__(self, reports: ReportSource, snapshots: ReportSource) -> None:
         self._reports = reports

@@ -37,7 +37,10 @@ _TABLE = """
 1362 1363 1364 1365 1443 1414
 1414 1415 1416 1417 1413
 """
-"""What the venue's own table lacks of the groups in orders, reports and allocations: a count tag, and then members."""
+"""The repeating groups, and group members, that the venue's own table lacks for orders, reports and allocations.
+
+Each row has a count tag, followed by the tags of the group's members.
+"""
 
 
 def _list_groups() -> dict[bytes, tuple[bytes, ...]]:
@@ -50,7 +53,7 @@ def _list_groups() -> dict[bytes, tuple[bytes, ...]]:
 
 
 MEMBERS = _list_groups()
-"""By count tag, the tags of an entry of each standard group, beginning with the one that starts an entry."""
+"""The member tags of each standard group, by its count tag. The first member is the group's delimiter."""
 
 
 @cache
@@ -59,16 +62,17 @@ def _list_nested_members(count: bytes) -> frozenset[bytes]:
 
 
 def add_members(tags: Iterable[bytes]) -> set[bytes]:
-    """Return the tags, with the members of each standard group that one of them counts."""
+    """Return the given tags, plus the members of each standard group whose count tag is among them."""
     listed = set(tags)
     return listed.union(*map(_list_nested_members, listed.intersection(MEMBERS)))
 
 
 def split_group(fields: Sequence[Field], count: bytes, is_last: bool = False) -> tuple[list[list[Field]], list[Field]]:
-    """Return the entries of the first group with this count tag, and the fields outside it.
+    """Return the entries of the first group with this count tag, and the fields outside that group.
 
-    The field after the count starts each entry. The last entry of a custom group, or of one that `is_last`, has all
-    the remaining fields.
+    The tag that follows the count is the delimiter, which starts each entry. The last entry ends at the first tag that
+    is not a member. If the members are unknown, as in a custom group, or if `is_last` is set, it takes all remaining
+    fields.
     """
     start = next((index for index, (tag, _) in enumerate(fields) if tag == count), None)
     if start is None:

@@ -1,4 +1,4 @@
-"""Carries out the requests of the sandbox's API for the counterparty HOUSE: its orders and its quotes."""
+"""Enters orders and quotes for HOUSE, the sandbox's built-in counterparty, on request of the sandbox's API."""
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
@@ -86,7 +86,7 @@ def _split_order(text: str) -> tuple[Side, bytes, Description, bytes]:
 
 async def set_quote(venue: SandboxVenue, name: str, prices: QuotePrices) -> Quote:
     """Replace the orders of HOUSE in an instrument with a bid and an ask. Raises ApiError."""
-    await venue.wait_until_idle()  # the orders that clients have sent get the old price
+    await venue.wait_until_idle()  # orders that were already sent must trade at the old quote
     (symbol,) = await venue.proxy.first_use.open_instruments([(parse_name(name), Use.QUOTE)])
     if (phase := venue.driver.orders.get_phase(symbol)) not in ACCEPTED:
         raise ApiError("conflict", f"{name} is {phase.name.lower()}; it can be quoted only while it trades")
@@ -146,7 +146,7 @@ def _count_lots(quantity: bytes, units: Units) -> int:
 
 
 async def _wait_for_market_data(venue: SandboxVenue, symbols: Iterable[str]) -> None:
-    """Wait until a snapshot would show the orders of HOUSE. A test requests one as soon as it has set a price."""
+    """Wait until market data shows the orders of HOUSE. A test may request a snapshot right after setting a price."""
     shown, changed_at = venue.proxy.gateway.market_data.market.instruments, venue.driver.orders.house.changed_at
     with suppress(TimeoutError):
         async with asyncio.timeout(_FEED_WAIT_S):

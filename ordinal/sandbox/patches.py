@@ -1,7 +1,7 @@
 """The changes that a step's `tags` make to a report. Sans-I/O.
 
-The gateway can replace only single fields, and needs its own IDs. Any other change is a patch, which the report has in
-a private field, and which the proxy applies.
+The gateway can override only single fields. It also cannot override IDs, which it needs itself. Any other change is a
+*patch*. The report carries the patch through the gateway in a private field, and the proxy then applies it.
 """
 
 from collections.abc import Sequence
@@ -13,10 +13,10 @@ from ordinal.sandbox.release_1_1 import read_old_field
 from ordinal.sandbox.wire import encode_all, split_fields
 
 Patch = Sequence[Sequence[Field]]
-"""Each item is one field, or a group with its count. A field without a value removes its tag."""
+"""A list of changes. Each is one field, or a whole group with its count. A field without a value removes its tag."""
 
 _ITEM_START, _FIELD_END = b"\x1e", b"\x1f"
-"""The separators in the private field. No value of a step has a control character."""
+"""The separators within the private field. They are safe, because a step's values have no control characters."""
 
 
 def encode_patch(patch: Patch) -> bytes:
@@ -33,7 +33,7 @@ def decode_patch(value: bytes) -> Patch:
 
 
 def apply_patch(fields: list[Field], patch: Patch) -> list[Field]:
-    """Return the fields with those of a patch."""
+    """Return the fields with a patch applied."""
     for change in patch:
         tag, value = change[0]
         if tag in MEMBERS or len(change) > 1:
@@ -46,7 +46,7 @@ def apply_patch(fields: list[Field], patch: Patch) -> list[Field]:
 
 
 def _replace_group(fields: list[Field], group: Sequence[Field]) -> list[Field]:
-    """Replace a group. A count without entries keeps that many of the present ones."""
+    """Replace a group. If the new group is only a count, keep that many of the existing entries."""
     count, value = group[0]
     if count not in MEMBERS:  # a custom group, whose members are known only from the new one
         return [*(field for field in fields if field[0] not in dict(group)), *group]

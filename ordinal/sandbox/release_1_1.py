@@ -1,6 +1,7 @@
-"""Reads the log of a sandbox of release 1.1, which had no record for a message. Sans-I/O.
+"""Reads the scripted messages in a sandbox log of release 1.1, which had no SendMessage record. Sans-I/O.
 
-That release put a message and its patch, in base64, into the private field of a dummy reject or of an order's end.
+That release encoded a message and its patch in base64. It put them in the private field of a dummy reject, or of a
+record that ended an order.
 """
 
 import zlib

@@ -55,9 +55,9 @@ _Limit = Annotated[int, Meta(ge=1, le=1_000)]
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The running venue, the ports by purpose, and the functions that replace the venue with a new one.
+    """What a route handler needs: the running venue, the ports by purpose, and the functions that replace the venue.
 
-    `authority` is as in Ports.
+    `authority` is the certificate that TLS clients must trust, or None without TLS.
     """
 
     venue: SandboxVenue
@@ -427,7 +427,7 @@ def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
 
 
 def _find_order(venue: SandboxVenue, identifier: str) -> Order:
-    """Return the order with an identifier. Among those with one ClOrdID, the open ones take precedence."""
+    """Return the order with this ID, OrderID or ClOrdID. If several orders match, open ones take precedence."""
     orders, ids = venue.driver.orders.orders.values(), venue.proxy.ids
     found = [
         it

@@ -3,7 +3,7 @@
 The venue derives its IDs from log positions, and every run of a sandbox starts a new log. Clients therefore see the
 partition's name with a suffix: the order `sym-1-812` of the log is `sym-1.mjr2x0k7a9f-812` on the wire.
 
-What has no position of its own, such as a FIX-only order or the `{id}` of a template, gets its ID from `new_id`.
+An ID without a log position, such as that of a FIX-only order or the `{id}` of a template, comes from `new_id`.
 """
 
 import itertools
@@ -32,7 +32,7 @@ _UNCHANGED_TAGS = frozenset(
         *DATA_TAGS.values(),
     )
 )
-"""The fields whose values the client chooses, and those whose length is stated."""
+"""The tags that never get the suffix: values that the client chooses, and data fields, whose length is declared."""
 _COUNTED_IDS = {b"BX": Tag.APPL_RESPONSE_ID, b"BY": Tag.APPL_REPORT_ID}
 """By MsgType, the IDs that derive from sequence numbers: ApplResponseID(1353) and ApplReportID(1356)."""
 
@@ -69,7 +69,7 @@ class RunIds:
         return self._add_suffix(identifier.encode()).decode()
 
     def to_client(self, frame: Frame) -> Frame:
-        """Add the suffix to each ID in a message, and to the ApplIDs of a drop copy, whose numbers also start again."""
+        """Add the suffix to each ID in a message, and to a drop copy's ApplIDs, whose numbers also restart."""
         fields = [
             (tag, value if value.find(_PARTITION) < 0 or tag in _UNCHANGED_TAGS else self._add_suffix(value))
             for tag, value in frame.fields
@@ -79,7 +79,7 @@ class RunIds:
         return Frame(frame.begin_string, fields)
 
     def to_venue(self, frame: Frame) -> Frame:
-        """Remove this run's suffix. An ID of another run keeps its own, and so names nothing."""
+        """Remove this run's suffix. An ID from another run keeps its suffix, so the venue treats it as unknown."""
         named = self._named
         if named not in b"\x01".join(map(itemgetter(1), frame.fields)):  # as in most requests
             return frame

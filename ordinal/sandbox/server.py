@@ -51,9 +51,10 @@ log = logger()
 
 
 class Sandbox:
-    """Keeps its config and data in `directory`. With a `port_base` of 0, the system chooses free ports.
+    """A sandbox process, which keeps its config and data in `directory`.
 
-    `dialect` is that of each session that is not declared with its own. With `has_tls`, the FIX ports require TLS.
+    With a `port_base` of 0, the system chooses free ports. `dialect` is the default for sessions that do not declare
+    one. With `has_tls`, the FIX ports require TLS.
     """
 
     _venue: SandboxVenue
@@ -75,7 +76,7 @@ class Sandbox:
         """Held during a request to the sandbox's API, so that no reset stops the venue under it."""
         self._listener: HttpListener | None = None
         self._unanswered: set[asyncio.Future[None]] = set()
-        """The current application's requests to the sandbox's API. Each future completes with the response."""
+        """A future for each open request to the current application's sandbox API. It completes with the response."""
         self._closing: set[asyncio.Task[None]] = set()
         self._ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         """Completes with the reason for a failure, or with an empty string at a signal."""
@@ -220,16 +221,17 @@ class Sandbox:
                 client.close()
 
     async def _serve_http(self, application: web.Application, limits: ListenerLimits) -> None:
-        """Serve a venue's application in place of the previous one, which may still answer the request to reset.
+        """Serve a new venue's HTTP application in place of the previous one.
 
-        aiohttp caches each application with its middlewares, so these must not refer to the venue and its orders.
+        The previous application may still have to answer the request for the reset. aiohttp caches each application
+        with its middlewares, so these must not refer to the venue, or its orders would stay in memory.
         """
         earlier_unanswered, unanswered = self._unanswered, set[asyncio.Future[None]]()
         self._application, self._unanswered = application, unanswered
 
         @web.middleware
         async def wait_until_open(request: web.Request, handler: Handler) -> web.StreamResponse:
-            if request.path.startswith(PREFIX):  # these routes serve whichever venue runs when it is their turn
+            if request.path.startswith(PREFIX):  # the sandbox API waits in `_call`, and then uses the new venue
                 unanswered.add(answered := asyncio.get_running_loop().create_future())
                 try:
                     return await handler(request)
@@ -265,7 +267,7 @@ class Sandbox:
             task.add_done_callback(self._closing.discard)
 
     async def _call(self, route: Route, request: web.Request, limits: ListenerLimits) -> bytes:
-        """Run a request to the sandbox's API in its turn. It runs to its end even if its client disconnects."""
+        """Run a request to the sandbox's API, one at a time. It completes even if its client disconnects."""
         check_fetch_site(request.headers)
         body = await read_body(request, request.client_max_size, limits.timeout_ms)
         body = body or (b"" if route.body in (None, bytes) else b"{}")

@@ -86,9 +86,9 @@ Serve = Callable[[web.Application, ListenerLimits], Awaitable[None]]
 
 
 def write_config(directory: Path, is_exposed: bool) -> Venue:
-    """Write and load the config of a sandbox. If it `is_exposed`, clients may know it by any host name.
+    """Write and load the config of a sandbox. If it `is_exposed`, HTTP clients may use any host name for it.
 
-    The venue's name has the suffix of its IDs. It stays as long as the log does.
+    The venue's name ends with the run's ID suffix (see `run_ids`). The suffix is kept as long as the log exists.
     """
     config = directory / CONFIG_NAME
     has_log = config.exists() and default_data_dir(config).exists()
@@ -136,7 +136,7 @@ class SandboxVenue:
             "gateway": partial(run_gateway, adapt=self._adapt_gateway),
             "monitor": partial(run_monitor, extension=self, create=self._create_members),
         }
-        # The proxy and the driver would not find a restarted service.
+        # Do not restart a failed service, because the proxy and the driver would keep using the old instance.
         self._host = Host(self._config, bodies, held=self._config.services, restarts_services=False)
 
     async def open(self, dialect: str, forecasts: dict[Identity, Forecast], reset_command: str) -> None:
@@ -160,7 +160,8 @@ class SandboxVenue:
             await check_clock(self._venue, self._data_dir)
         await self._start(DECODER_SERVICE, "gateway")
         await self._start("monitor")  # last, so that its first health check finds the others ready
-        # A gateway opens without it after a while. Every client, even one that only trades, would then get a News.
+        # The gateway opens after a timeout even if market data is stale. Wait for the data, or every client would get a
+        # News about it, even one that only trades.
         with waiting_for("current market data"):
             await self._wait_until(lambda: not self._gateway.market_data.market.stale)
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
@@ -192,9 +193,9 @@ class SandboxVenue:
         return await self.proxy.detach()
 
     async def wait_until_idle(self) -> None:
-        """Wait until the requests in the message log have had their steps without a delay, or at most a second.
+        """Wait, for at most a second, until the undelayed steps have run for all requests in the message log.
 
-        A test names an order as soon as it has seen the client send it.
+        A test may refer to an order as soon as it has seen the client send it.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_IDLE_WAIT_S):

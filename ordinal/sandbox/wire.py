@@ -44,11 +44,13 @@ MAX_REQUEST_BYTES = 16_384
 """Maximum size of an order, also in a list, and of a cancel, replace or status request. A longer order is rejected."""
 
 DUPLICATE_TEXT = f"DUPLICATE_CL_ORD_ID: {REJECT_MAPPINGS[RejectReason.DUPLICATE_CL_ORD_ID].sentence}".encode()
-"""The gateway's Text(58) for a used ClOrdID. The code alone does not identify that reject: a rule may use it."""
-"""The venue's Text(58) for a used ClOrdID, which the sandbox's own rejects have too."""
+"""The venue's Text(58) for a duplicate ClOrdID, which the sandbox's own rejects use too.
+
+Compare the whole text to recognize this reject, because a rule's text may start with the same code.
+"""
 
 WRAPPER_ID = b"SANDBOX-WRAPPER"
-"""The ClOrdID of an OrderStatusRequest that only takes another message through the gateway."""
+"""The ClOrdID that marks an OrderStatusRequest as a wrapper, which carries another message through the gateway."""
 
 _TRAILER = re.compile(rb"\x0110=[0-9]{3}\x01")
 _HEAD = re.compile(rb"8=FIX[^\x01]{0,8}\x019=0*([0-9]{1,9})\x01")
@@ -61,7 +63,7 @@ _SECRET_TAGS = b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME})
 _SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % _SECRET_TAGS)
 _UNDELIMITED_SECRET = re.compile(rb"((?:%b)=).+" % _SECRET_TAGS, re.DOTALL)
 _MAX_FRAME_BYTES = 128 * 1024
-"""Input without a CheckSum is forwarded once it is this long."""
+"""The length at which buffered input is forwarded even though it has no CheckSum."""
 NO_SYMBOL = b"[N/A]"
 UNPRICED_TYPES = (b"1", b"3", b"5")
 """The values of OrdType(40) that have no limit: market, stop, and market on close."""
@@ -91,19 +93,19 @@ _REQUIRED_TAGS = {
     ORDER_CANCEL_REQUEST: (Tag.CL_ORD_ID, Tag.SIDE, Tag.TRANSACT_TIME),
     ORDER_STATUS_REQUEST: (Tag.CL_ORD_ID, Tag.SIDE),
 }
-"""By MsgType, the tags without which only the rules can answer a request."""
+"""By MsgType, the tags that the gateway requires. A request that lacks one is wrapped, and left to the rules."""
 _READABLE_VALUES = {
     Tag.SIDE: frozenset(SIDE_CODES.values()),
     **{tag: frozenset(map(str.encode, FIELDS[tag].values)) for tag in (Tag.ORD_TYPE, Tag.TIME_IN_FORCE)},
 }
 DATA_FIELD_TAGS = frozenset((*DATA_TAGS, *DATA_TAGS.values()))
 _SOMETIMES_KEPT = frozenset((Tag.EXEC_INST, Tag.PRICE))
-"""The tags of an order that the venue sees only with certain values or order types."""
+"""The tags that are passed to the venue only sometimes: ExecInst if post-only, and Price if the type has a limit."""
 _ALWAYS_KEPT = {
     msg_type: frozenset(tags).union(HEADER_TAGS) - DATA_FIELD_TAGS - _SOMETIMES_KEPT
     for msg_type, tags in _VENUE_TAGS.items()
 }
-"""By MsgType, the tags that the venue sees whatever their values are."""
+"""By MsgType, the tags that are always passed to the venue."""
 _NEVER_ECHOED = REPORT_TAGS.union(
     HEADER_TAGS, CREDENTIAL_TAGS, DATA_FIELD_TAGS, (Tag.SELF_MATCH_PREVENTION_INSTRUCTION, PATCH_TAG)
 )
@@ -122,7 +124,10 @@ _FOREIGN_TAGS = {
         (b"FIXT.1.1", _ONLY_IN_FIX_4_2),
     )
 }
-"""By version, the echoed tags of other versions that its ExecutionReport lacks, and that the venue does not remove."""
+"""By FIX version, the tags that its ExecutionReport does not allow, but that an order in another version may echo.
+
+The venue does not remove these from a drop copy, so `omit_foreign_tags` does.
+"""
 _SECURITY_TYPES_OF_FIX_4_2 = b"""
 BA CB CD CMO CORP CP CPP CS FHA FHL FN FOR FUT GN GOVT IET MF MIO MPO MPP MPT MUNI NONE OPT PS RP RVRP SL TD USTB WAR
 ZOO
@@ -131,7 +136,7 @@ _VALUES_OF_FIX_4_2 = {
     Tag.SECURITY_TYPE: _SECURITY_TYPES_OF_FIX_4_2.split(),
     Tag.SECURITY_ID_SOURCE: [*expand_ranges(["1-9"])],
 }
-"""The values of the echoed tags for which orders of later versions commonly have others, such as 167=MLEG."""
+"""The values that FIX 4.2 allows in two echoed tags. Orders in later versions often have others, such as 167=MLEG."""
 
 
 class Frame(NamedTuple):
@@ -171,7 +176,10 @@ def split_fields(message: bytes) -> list[Field]:
 
 
 def take_frames(buffer: bytearray, data: bytes) -> list[bytes]:
-    """Add `data` to the buffer, and remove and return each piece that ends with a CheckSum or precedes a message."""
+    """Add `data` to the buffer, and remove and return its complete pieces.
+
+    A piece is a message up to its CheckSum, or the garbage that precedes a message.
+    """
     searched = max(0, len(buffer) - len(b"|10=000|"))
     buffer += data
     ends: list[int] = []
@@ -198,7 +206,7 @@ def _find_end(head: re.Match[bytes]) -> int:
 
 
 def _find_data_end(buffer: bytearray, head: re.Match[bytes], before: int) -> int:
-    """Return where the data fields end that begin before a position and fit in their message, or 0 if there is none."""
+    """Return the end of the last data field that starts before `before` and fits in its message, or 0 if none does."""
     ends = (it.end() + int(it[1]) for it in _DATA_START.finditer(buffer, head.end(), before))
     return max((end for end in ends if end < _find_end(head) - _TRAILER_BYTES), default=0)
 
@@ -212,7 +220,7 @@ def parse_frame(data: bytes) -> Frame | None:
 
 
 def find_unreadable_tag(frame: Frame) -> bytes:
-    """Return a tag whose absence or value keeps the gateway from reading a well-formed request, if there is one."""
+    """Return a missing or unsupported tag that keeps the gateway from parsing a well-formed request, if any."""
     if frame.msg_type not in _VENUE_TAGS:
         return Tag.MSG_TYPE
     fields = dict(frame.fields)
@@ -229,7 +237,7 @@ def find_unreadable_tag(frame: Frame) -> bytes:
 
 
 def find_logon_stand_ins(logon: Frame) -> dict[Field, bytes]:
-    """Return the options of a Logon that the venue does not allow, each with the value that it gets instead."""
+    """Return the Logon fields that the venue would refuse, each with the value to send it instead."""
     stand_ins: dict[Field, bytes] = {}
     interval, longest = logon.find(Tag.HEART_BT_INT), Limits().heart_bt_int_max_s
     if interval.isdigit() and not 0 < parse_unsigned(interval, 9) <= longest:
@@ -245,21 +253,22 @@ def is_well_formed(frame: Frame) -> bool:
 
 
 def keep_header(frame: Frame, msg_type: bytes, body: Sequence[Field] = ()) -> Frame:
-    """Return another message with the header of a frame, and so with its place in the sequence."""
+    """Return a message of another type with the header of `frame`, so that it takes the same MsgSeqNum."""
     header = (field for field in frame.fields[1:] if field[0] in HEADER_TAGS and field[0] not in DATA_FIELD_TAGS)
     return Frame(frame.begin_string, [(Tag.MSG_TYPE, msg_type), *header, *body])
 
 
 def encode_original(frame: Frame) -> bytes:
-    """Encode a client's message for the rules, which can also select its BeginString(8)."""
+    """Encode a client's message for the rules, with BeginString(8) appended so that a rule can match on it."""
     return encode_all([*frame.fields, (Tag.BEGIN_STRING, frame.begin_string)])
 
 
 def adapt_inbound(frame: Frame, renamed: Mapping[Field, bytes], is_for_rules: bool) -> Frame:
-    """Return a client's message as the venue accepts it. `renamed` has the venue's value for CompIDs and symbols.
+    """Adapt a client's message so that the venue accepts it. `renamed` has the venue's CompIDs and symbols.
 
-    A request keeps only the tags that the venue acts on, and carries the whole original in XmlData(213). A message that
-    `is_for_rules` reaches them even if the gateway cannot read it, because a status request then takes its place.
+    A request keeps only the tags that the venue acts on, and carries the whole original in XmlData(213). If the message
+    `is_for_rules` but the gateway could not parse it, it is wrapped in a status request, so that it still reaches the
+    rules.
     """
     fields, original = list(frame.fields), encode_original(frame)
     xml_data = (Tag.XML_DATA_LEN, b"%d" % len(original)), (Tag.XML_DATA, original)
@@ -291,7 +300,7 @@ def rename(frame: Frame, renamed: Mapping[Field, bytes]) -> Frame:
 
 
 def omit_foreign_tags(copy: Frame) -> Frame:
-    """Return the drop copy of a report in another FIX version without the echoed fields that its own version lacks."""
+    """Remove the echoed fields that a drop copy's FIX version lacks. The order was entered in another version."""
     foreign = _FOREIGN_TAGS[copy.begin_string]
     fields = [field for field in copy.fields if field[0] not in foreign]
     if copy.begin_string == b"FIX.4.2":
@@ -300,7 +309,7 @@ def omit_foreign_tags(copy: Frame) -> Frame:
 
 
 def _is_extra(frame: Frame, field: Field) -> bool:
-    """Return whether the venue must not see a field of a request. It sees a malformed one, which it rejects."""
+    """Return whether to hide a request's field from the venue. A malformed field is kept, to be rejected."""
     tag, value = field
     if not (tag.isdigit() and value) or tag.startswith(b"0"):
         return False
@@ -312,7 +321,7 @@ def _is_extra(frame: Frame, field: Field) -> bool:
 
 
 def index_fields(fields: Sequence[Field]) -> Fields:
-    """Return the first value of each tag. A message without a Symbol(55) is about its SecurityID(48)."""
+    """Return the first value of each tag. SecurityID(48) stands in for a missing Symbol(55)."""
     values = dict(reversed(fields))
     if Tag.SECURITY_ID in values and values.get(Tag.SYMBOL, NO_SYMBOL) == NO_SYMBOL:
         values[Tag.SYMBOL] = values[Tag.SECURITY_ID]
@@ -320,7 +329,7 @@ def index_fields(fields: Sequence[Field]) -> Fields:
 
 
 def to_fix_4_4(message: Sequence[Field]) -> Sequence[Field]:
-    """Return an ExecutionReport of FIX 4.2 with the ExecType(150) of later versions, and any other message as it is."""
+    """Convert the ExecType(150) of a FIX 4.2 ExecutionReport to FIX 4.4. Any other message is returned unchanged."""
     values = dict(message)
     if values[Tag.MSG_TYPE] != EXECUTION_REPORT or Tag.EXEC_TYPE not in values:
         return message
@@ -353,10 +362,10 @@ def _list_excluded(omitted: tuple[int, ...], added: tuple[int, ...]) -> frozense
 def encode_echo(
     terms: Sequence[Field], omitted: tuple[int, ...], added: tuple[int, ...], previous: bytes = b""
 ) -> bytes:
-    """Encode what the matcher's reports of an order must repeat; see `list_echoed`.
+    """Encode the order's fields that the matcher's reports must echo; see `list_echoed`.
 
-    For a replace, `previous` is the order's echo. Its fields are kept unless the replace has their tags. An
-    ExecInst(18) in it must be echoed again, or it would outlast the replace.
+    For a replace, `previous` is the order's current echo. Its fields are kept, unless the replace has the same tags. If
+    it has an ExecInst(18), the ExecInst of the replace is always echoed, so that the old value does not persist.
     """
     frame, before = Frame(b"", terms), split_fields(previous)
     unreported = [
@@ -393,7 +402,7 @@ def decode_text(value: bytes) -> str:
 
 
 def to_wire_text(text: str) -> str:
-    """Return a user's text as UTF-8, with one character for each byte, which is how records hold a field's value."""
+    """Return a user's text as records hold a field's value: UTF-8 bytes, with one Latin-1 character per byte."""
     return text.encode().decode("latin-1")
 
 

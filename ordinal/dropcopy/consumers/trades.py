@@ -66,7 +66,10 @@ class TradeConsumer:
             _log.info("%d duplicates in log positions %d to %d", duplicates, rows[0].position, rows[-1].position)
 
     def sweep(self, connection: Connection, now: UtcNs) -> None:
-        """Match clearing records to orders that lack fills, and time out lone halves. Both need the whole log booked."""
+        """Match clearing records to orders that lack fills, and time out lone halves.
+
+        Both must wait for the end of the log, because the missing report may still be further on in it.
+        """
         journal = Journal(connection, self._rules)
         bookkeeper = Bookkeeper(journal, self._rules)
         for order in journal.orders.read_mismatched(SWEPT_ORDERS).values():

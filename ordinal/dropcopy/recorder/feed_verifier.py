@@ -178,7 +178,7 @@ class FeedVerifier:
                 self._replay = None  # a replay that was requested earlier may not cover this hole
 
     def take_request(self, now: UtcNs) -> bytes | None:
-        """Return the body of a TradeCaptureReportRequest(AD) if a replay must be requested, or retried after a stall."""
+        """Return the body of a TradeCaptureReportRequest(AD) if a replay must be requested or retried."""
         replay = self._replay
         if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER_NS:
             return None
@@ -369,7 +369,10 @@ class FeedVerifier:
         return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
 
     def _on_loss_announced(self, text: str, row: LogRow) -> Hole | None:
-        """Handle a DATA_LOST News. Forget the streams' positions, because the venue will reuse them, but not ExecIDs."""
+        """Handle a DATA_LOST News.
+
+        The streams' positions are forgotten, because the venue will reuse them. It will not reuse ExecIDs.
+        """
         state = self._state
         is_repeated, state.last_loss = text == state.last_loss, text
         if is_repeated or not (state.streams or state.has_baseline):  # a new database has nothing that was lost

@@ -102,7 +102,10 @@ class _Recorder:
         _log.warning("recorder: still starting after %d s; waits for a Logon from %s: %s", waited_s, venue, reason)
 
     async def _refresh(self) -> None:
-        """Commit a liveness update, adopt confirmations and send due requests, at least every second. Log out on stop."""
+        """Run the periodic work at least every second, and log out once `stop` is set.
+
+        Each round adopts a new confirmation, commits to show that the recorder is alive, and sends any due request.
+        """
         period_s = min(1, self._config.monitoring.staleness_limit_s / PROBES_PER_LIMIT / 2)
         while not await wait_for_stop(self._stop, period_s):
             if confirmed_at := await asyncio.wrap_future(self._thread.submit(read_confirmation, self._lock)):

@@ -154,7 +154,7 @@ class Recording:
         return SequenceState() if connection.is_reset_due else SequenceState(0, state.next_in, state.next_out)
 
     def time_to_reset_ns(self, now: UtcNs) -> int:
-        """Return how long the next Logon must wait for the scheduled reset, if the venue's Logout came just before it."""
+        """Return how long to delay the next Logon, if the venue logged out just before its scheduled reset time."""
         return min(max(0, (self._state.logged_out_for or 0) - now), _EARLY_LOGOUT_NS)
 
     def on_events(self, events: Sequence[Event], numbers: SequenceState, now: UtcNs) -> None:

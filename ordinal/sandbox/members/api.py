@@ -1,8 +1,9 @@
-"""The member API of a sandbox (decision 132). It is the venue's own, with these differences:
+"""The member API of a sandbox (decision 132). It is the production member API, with these differences:
 
 - A token or a symbol is created when a request first names it.
-- A token's FIX session passes the proxy, so that the rules and the message log get its requests.
-- IDs and cursors have the run's suffix, and faults can delay events or close a token's connections.
+- A token's FIX session goes through the proxy, so that the rules and the message log see its requests.
+- IDs and cursors carry the run's suffix (see `run_ids`).
+- Faults can delay events, or close a token's connections.
 """
 
 import asyncio
@@ -43,9 +44,9 @@ from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE
 from ordinal.web.public_api.source import MarketDataSource
 
 MAX_DELAYED_EVENTS = 100_000
-"""Maximum reports of a participant that a fault delays. With a further one, the oldest is no longer delayed."""
+"""The most reports of one participant that faults can hold back. Beyond that, the oldest is released early."""
 _WAIT_S = 2.0
-"""How long a request waits for the steps, the events or the instrument that it should see."""
+"""The timeout for a request's wait until earlier steps, their events or a new instrument become visible."""
 _POLL_S = 0.002
 _NOT_FOR_MEMBERS = re.compile(r"(?!/api/v1/)|/api/v1/(admin|operator|sandbox|sign-in)\b")
 
@@ -68,7 +69,7 @@ class SandboxMembers(Members):
         self.gateways = _ProxyGateway(venue.comp_id, monitor.config.name, self)
         self._source = source
         self._requests: dict[asyncio.BaseTransport, _Request] = {}
-        """The requests of tokens that have no reply yet, by their connections."""
+        """The members' HTTP requests that have no response yet, by connection."""
         source.open_symbol, source.run_suffix = self._open_symbol, find_run_suffix(venue.name)
 
     def is_token(self, name: str) -> bool:
@@ -85,13 +86,17 @@ class SandboxMembers(Members):
                 raise ApiError("not_ready", f"the token was not created: {error}") from error
 
     async def serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Serve any request of the sandbox's HTTP port. One with a token is first prepared for."""
+        """Serve any request on the sandbox's HTTP port.
+
+        For a member's request, first create the token if it is new. A GET also waits until it would see the earlier
+        steps.
+        """
         authorization = request.headers.get("Authorization", "")
         if request.path == "/api/v1/statement":
             raise ApiError(
                 "not_found", "the sandbox has no ledger, and so no statement; use the fills and the balances"
             )
-        if request.path == DEMO_TOKENS_ROUTE.path:  # the console offers these for its ticket
+        if request.path == DEMO_TOKENS_ROUTE.path:  # the console's order ticket offers these tokens
             for secret in DEMO_MEMBERS:
                 await self.admit(secret)
         if _NOT_FOR_MEMBERS.match(request.path) or not authorization.lower().startswith("bearer "):
@@ -115,14 +120,17 @@ class SandboxMembers(Members):
             del self._requests[transport]
 
     def fail_unanswered(self) -> None:
-        """Fail the requests that a rule has left unanswered. Their clients would repeat them after the reset."""
+        """Fail the HTTP requests that a rule has left unanswered, before a reset.
+
+        If their connections were just closed, the clients would retry them, and the retries would reach the next test.
+        """
         tokens = {*map(find_token_name, self.proxy.driver.list_waiting_sessions())}
         for request in self._requests.values():
             if request.is_change and request.token in tokens:
                 request.deadline.reschedule(0)
 
     async def _catch_up(self, access: TokenAccess) -> None:
-        """Wait until a read would show the steps that have run, and those of the token's requests without a delay."""
+        """Wait until the token's requests have had their undelayed steps, and all reports so far have been received."""
         driver, reports = self.proxy.driver, access.reports
         assert isinstance(reports, _FaultyReports)
         with suppress(TimeoutError, StreamClientError, ConnectionError):  # a reset can stop the venue meanwhile
@@ -133,7 +141,7 @@ class SandboxMembers(Members):
                 await reports.wait_until(lambda: reports.received >= latest)
 
     async def _open_symbol(self, request: object) -> None:
-        """Wait until market data has the instrument that a public request names, with the latest orders of HOUSE."""
+        """Create the instrument that a public request names, and wait until market data shows its HOUSE orders."""
         symbol: str = getattr(request, "symbol", None) or ""
         if isinstance(request, Search) and request.limit == 1:  # this is how clients look up one instrument
             symbol = request.search or ""
@@ -176,7 +184,7 @@ class SandboxMembers(Members):
 
 
 class _ProxyGateway(Gateways):
-    """Connects each token's session to the proxy. The gateway shares the process, so there is nothing to probe."""
+    """Connects each token's FIX session to the proxy. It probes no gateway, because the only one is in this process."""
 
     def __init__(self, comp_id: str, monitor: str, members: SandboxMembers) -> None:
         super().__init__(comp_id, monitor, ())
@@ -193,7 +201,7 @@ class _ProxyGateway(Gateways):
 
 
 class _FaultyReports(MemberReports):
-    """A participant's reports, to which the faults of its tokens apply before any reply or event shows them."""
+    """A participant's reports, with fault injection. No response or event shows a delayed report before it is due."""
 
     def __init__(self, participant: str, reader: UserPartitionReader, members: SandboxMembers) -> None:
         super().__init__(participant, [DEFAULT_SYMBOL_PARTITION], reader, members.proxy.ids.suffix)
@@ -201,17 +209,17 @@ class _FaultyReports(MemberReports):
         """The cause and the ordinal of the latest report, even if that is still delayed."""
         self._members = members
         self._delayed: deque[tuple[float, bytes, str | None]] = deque()
-        """The records after the stream's end, each with the time at which it is due and the token to disconnect."""
+        """The records that are held back, each as (due time, payload, token to disconnect when it is released)."""
         self._timer: asyncio.TimerHandle | None = None
 
     def parse_cursor(self, cursor: str) -> Positions:
-        """See MemberReports. A cursor from before a reset precedes all events since."""
+        """See MemberReports. A cursor from before a reset continues with the first event after the reset."""
         if cursor.startswith(f"{DEFAULT_SYMBOL_PARTITION}.") and cursor.partition(":")[0] not in self.streams:
             cursor = START
         return super().parse_cursor(cursor)
 
     async def wait_until_current(self) -> None:
-        """Do nothing. SandboxMembers has waited for every report that no fault delays."""
+        """Do nothing: `SandboxMembers.serve` has already waited for all reports, except those that a fault delays."""
 
     def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
         """See MemberReports."""
@@ -248,6 +256,6 @@ class _FaultyReports(MemberReports):
 
 
 def _is_event(record: tape.Report) -> bool:
-    """Return whether a client gets a report. The others answer the member API's own requests."""
+    """Return whether a report becomes an event for the client. Other reports answer the member API's own requests."""
     is_about_order = isinstance(record, tape.OrderReport | tape.OrderRejected | tape.RequestRejected)
     return is_about_order and not isinstance(record, tape.StatusReport)

@@ -1,4 +1,4 @@
-"""The balances and positions of a sandbox's member API: a participant's deposits, and what its fills add up to."""
+"""Computes the balances and positions in a sandbox's member API from each participant's deposits and fills."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.valuation import Valuer
 
 MAX_DEPOSITS = 10_000
-"""Maximum pairs of a participant and an asset that have had a deposit."""
+"""The most (participant, asset) pairs that can have deposits."""
 
 _Deposits = dict[str, dict[str, Decimal]]
 

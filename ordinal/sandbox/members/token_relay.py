@@ -21,11 +21,15 @@ log = logger()
 
 
 class TokenRelay(Relay):
-    """Its client is the monitor in the process `monitor`, which uses the venue's own names and reads no report."""
+    """A relay whose client is the member API, which runs in the process named `monitor`.
+
+    That client already uses the venue's CompIDs and symbols, so nothing is renamed. It reads no reports from this
+    session.
+    """
 
     def __init__(self, proxy: Proxy, client: socket.socket, monitor: str) -> None:
         super().__init__(proxy, client, "order_entry")
-        self.phase = Phase.WAITING  # a reset must not pass the connection on
+        self.phase = Phase.WAITING  # so that a reset closes the connection instead of keeping it
         self._monitor = monitor
 
     async def _identify(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
@@ -55,9 +59,10 @@ class TokenRelay(Relay):
 
 
 async def open_symbols(proxy: Proxy, symbols: Iterable[str]) -> bool:
-    """Create the new ones of the symbols that a venue can have. Return False if none of them will exist.
+    """Create the instruments for any new symbols. Return False if none of the symbols will exist.
 
-    A FIX client's other symbols get an alias. The member API reports the venue's symbols, so it must not get one.
+    A symbol that the venue does not allow is skipped. A FIX client would get an alias for it, but the member API shows
+    the venue's symbols untranslated, and so cannot use an alias.
     """
     allowed = [it for it in symbols if re.fullmatch(SYMBOL_PATTERN, it) and not it.startswith(ALIAS_PREFIX)]
     try:

@@ -1,4 +1,7 @@
-"""The prices and quantities of a sandbox's orders. Each is an exact amount, an integer as `to_exact` gives it."""
+"""Converts the prices and quantities of a sandbox's orders to and from exact amounts.
+
+An *exact amount* is a fixed-point integer with EXACT_DECIMALS decimal places, as `to_exact` returns it.
+"""
 
 import re
 from decimal import Decimal
@@ -13,13 +16,13 @@ _SHOWN_DECIMALS = 12
 
 
 def to_amount(text: str) -> int:
-    """Convert a decimal number."""
+    """Convert decimal text to an exact amount."""
     return int(Decimal(text).scaleb(EXACT_DECIMALS, EXACT))
 
 
 @lru_cache(maxsize=1_024)
 def parse_amount(value: bytes) -> int | None:
-    """Convert the value of a client's field. Return None if it is empty or malformed."""
+    """Convert the value of a client's field to an exact amount. Return None if it is empty or malformed."""
     return to_amount(value.decode()) if _NUMBER.fullmatch(value) else None
 
 
@@ -32,6 +35,6 @@ def format_amount(amount: int) -> bytes:
 
 @lru_cache(maxsize=1_024)
 def measure_units(units: Units) -> tuple[int, int]:
-    """Return the tick size and the lot size."""
+    """Return the tick size and the lot size as exact amounts."""
     tick, tick_decimals, lot, lot_decimals = units
     return to_exact(tick, tick_decimals), to_exact(lot, lot_decimals)

@@ -1,4 +1,9 @@
-"""Runs the rules of a sandbox: reads its clients' requests, and publishes each step as a record (decision 132)."""
+"""Runs the rules of a sandbox: reads its clients' requests, and publishes each step as a record (decision 132).
+
+The driver reads the whole symbol partition. For each held request, it selects a rule, and publishes the rule's steps to
+the `script` stream. The matcher executes those records, and the driver learns the outcomes from the trade tape. A
+published record is *finished* once the driver has read all the tape records that it caused.
+"""
 
 import asyncio
 from collections import defaultdict, deque
@@ -59,11 +64,11 @@ from ordinal.sandbox.rules.steps import (
 from ordinal.sandbox.wire import DUPLICATE_TEXT, Frame, from_wire_text, index_fields
 
 MAX_WAITING_RULES = 10_000
-"""Maximum requests whose rules wait for a later step. A further order is rejected."""
+"""The most requests whose rules can be waiting for a delayed step. Further orders are rejected."""
 MAX_UNANSWERED_REQUESTS = 100_000
 """Maximum requests that have no answer, such as after a `silent` step. A further order is rejected."""
 MAX_QUEUED_REQUESTS = 1_000
-"""With this many requests of a session that the rules have yet to see, the proxy stops reading from its client."""
+"""The number of a session's requests queued for the rules at which the proxy stops reading from the client."""
 MAX_FIX_ONLY_ORDERS = 100_000
 """Maximum FIX-only orders, including those that have ended. A further one is rejected."""
 _REQUESTS_PER_TURN = 100
@@ -72,7 +77,7 @@ _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
 _DUPLICATE_REJECT = Step(do="reject", reason=6, text=DUPLICATE_TEXT.decode())
 _OTHER_REASON = 99
-"""ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
+"""The ExecRestatementReason(378) "other", which the matcher sends for a mass cancel or a cancel on disconnect."""
 _MARKET_OPTION = 8
 _REPLACE_REFUSED = Step(
     do="cancel",
@@ -92,7 +97,10 @@ class Sessions(Protocol):
         """Count an order, and return whether a fault rejects it."""
 
     async def inject(self, session: str, step: Step, last_report: Field | None) -> None:
-        """Apply a fault step once the report with the field `last_report` has passed. Raises StepError."""
+        """Apply a fault step, after the report that has the field `last_report` has reached the proxy.
+
+        Raises StepError.
+        """
 
     def add_event(self, session: str, text: str) -> None:
         """Add an event to the message log."""
@@ -103,10 +111,13 @@ class Sessions(Protocol):
 
 @dataclass(slots=True)
 class _Queue:
-    """The work of one session. Whoever runs its steps has the lock `turn`."""
+    """The pending work of one session. A task must hold the lock `turn` while it runs the session's steps."""
 
     received: deque[Request | tuple[Order, Step]] = field(default_factory=deque)
-    """Requests, and the orders that the matcher would have ended if it had them, each with the step that does so."""
+    """The work in order of arrival. An item is a request, or an order with the step that ends it.
+
+    The second kind is for an expiry or a cancel on disconnect of an order that the matcher does not have.
+    """
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     is_running: bool = False
     waits_for_client: bool = False
@@ -114,21 +125,21 @@ class _Queue:
 
 @dataclass(slots=True)
 class _Published:
-    """A record of the script stream, with the step that has caused it. `answer` is its last tape record."""
+    """A published record, with the step that caused it. `answer` is the last tape record that resulted from it."""
 
     order: Order | None
     source: tuple[RuleRun, Step] | None
     is_applied: bool
-    """Whether the orders need nothing from it when it is read."""
+    """Whether the record was fully applied to the orders when it was published, and so is skipped when read back."""
     position: int = -1
     answer: TapePayload | None = None
 
 
 class RuleDriver:
-    """Runs the steps of each session in order, so that the same requests get the same answers.
+    """Runs the steps of each session in order, so that the same requests always get the same answers.
 
-    The steps of a request that have no delay all precede those of the session's next request. RuleRun says when the
-    driver must wait for the matcher.
+    All undelayed steps of a request run before any step of the session's next request. RuleRun decides when the driver
+    must wait for the matcher.
     """
 
     def __init__(self, client: StreamClient, rules: Rules, sessions: Sessions, instruments: Instruments) -> None:
@@ -145,12 +156,12 @@ class RuleDriver:
         self._progress = asyncio.Event()
         self._unread: deque[_Published] = deque()
         self._unfinished: deque[_Published] = deque()
-        """The published records that have been read, but whose tape records may not all have been."""
+        """The published records that have been read back, but whose tape records may not all have arrived."""
         self._published = self._finished = self._last_house_step = 0
         self._last_step = self._last_cause = -1
         """The position of the last step read, and the cause of the last tape record."""
         self._last_reports: dict[str, Field] = {}
-        """By session, a field that identifies its latest report."""
+        """By session, the ExecID or ClOrdID field of its latest report. A fault step waits for that report."""
         self.last_events: dict[str, tuple[int, int]] = {}
         """By participant, the cause and the ordinal of its latest report."""
 
@@ -170,7 +181,7 @@ class RuleDriver:
                 self._on_tape_record(decode_tape(payload))
             elif run.stream == scripts.STREAM:
                 self._last_step = position
-                published = self._unread.popleft() if self._unread else None  # or else an earlier run's
+                published = self._unread.popleft() if self._unread else None  # None: published before a restart
                 if published is not None:
                     published.position = position
                     self._unfinished.append(published)
@@ -181,7 +192,9 @@ class RuleDriver:
                 record = try_decode(decode_order_stream, payload)
                 if isinstance(record, HeldRequest):
                     request = self.orders.on_request(position, run.stream, record)
-                    if self._has_caught_up or request.needs_answer:  # the log does not show the answers to others
+                    # While catching up after a restart, run the rules only for requests that still need an answer. The
+                    # log does not show whether other messages were answered, so they are not answered again.
+                    if self._has_caught_up or request.needs_answer:
                         self._enqueue(request.session, request)
 
     def on_level(self, end: End) -> None:
@@ -226,7 +239,7 @@ class RuleDriver:
     def _publish(
         self, record: ScriptStep, order: Order | None = None, source: tuple[RuleRun, Step] | None = None
     ) -> _Published:
-        """Stage a record. Raises StepError for one so large that the matcher would ignore it."""
+        """Stage a record for the script stream. Raises StepError if it is so large that the matcher would ignore it."""
         if len(payload := encode(record)) > MAX_PAYLOAD_BYTES:
             raise StepError(f"the message needs {len(payload)} bytes in the log; allowed: {MAX_PAYLOAD_BYTES}")
         self._unread.append(published := _Published(order, source, self.orders.on_published(record, order)))
@@ -242,16 +255,16 @@ class RuleDriver:
     # --- requests
 
     async def catch_up(self) -> None:
-        """Read the log of an earlier run. Its unanswered requests then get the rules again."""
+        """Read the log from before a restart. The rules then run again for its unanswered requests."""
         await self._writer.wait_open()
         await self._read_to_end()
         self._has_caught_up = True
-        self._last_reports.clear()  # no fault must wait for a report that the earlier run has sent
+        self._last_reports.clear()  # a fault must not wait for a report that was sent before the restart
 
     async def wait_until_idle(self, session: str | None = None) -> None:
-        """Wait until the requests that are sequenced now, of one session or all, have had their steps without a delay.
+        """Wait until the undelayed steps have run for all requests sequenced so far, of one session or of all.
 
-        That excludes a session whose fault step waits for its client to read.
+        It does not wait for a session whose fault step is blocked until its client reads.
         """
         await self._read_to_end()
         queues = self._queues.values() if session is None else [self._queues[session]]
@@ -259,7 +272,7 @@ class RuleDriver:
         await self._wait_for_outcomes()
 
     def list_waiting_sessions(self) -> set[str]:
-        """Return the sessions that have a request which its rule has not answered, or answers only after a delay."""
+        """Return the sessions with a request that its rule has left unanswered, or will answer only after a delay."""
         sessions = {request.session for request in self.orders.unanswered.values() if not request.is_answered}
         return {session for session in sessions if not self._queues[session].is_running}
 
@@ -303,7 +316,7 @@ class RuleDriver:
                     await (self._answer(work) if isinstance(work, Request) else self._end(*work))
             self._progress.set()
             if queue.received:
-                await self._wait_for_outcomes()  # other sessions' steps would otherwise queue behind a whole burst
+                await self._wait_for_outcomes()  # so that other sessions' steps do not queue behind a whole burst
         queue.is_running = False
         self._progress.set()
 
@@ -322,23 +335,27 @@ class RuleDriver:
             self._waiting.add(task)
             task.add_done_callback(self._waiting.discard)
         if isinstance(request.subject, MassCancel):
-            await self._wait_for_outcomes()  # it changes orders that it does not name
+            await self._wait_for_outcomes()  # later steps must see which orders it has canceled
 
     async def _refuse_replace(self, request: Request) -> None:
-        """Have the matcher reject a replace, and reduce or cancel its order. A FIX-only order is always canceled."""
+        """Handle a replace that the gateway has refused.
+
+        The matcher rejects the replace, and reduces or cancels the order. A FIX-only order is always canceled.
+        """
         order = next(iter(self.orders.list_orders(request)), None)
         if order is not None and order.state.stage is Stage.RECEIVED:
             await self._end(order, ACCEPT)  # the matcher does not have it yet
         await self._wait_for_outcomes()
         if order is not None and order.in_matcher is not None:
-            request.change(order_position=order.in_matcher.position)  # it may not know the ID that the request names
+            # Identify the order by position, because the matcher may not know the ID that the request uses.
+            request.change(order_position=order.in_matcher.position)
         await self._run_until_delay(self._open_run(request.sender, request, ()), (ACCEPT,))
         await self._wait_for_outcomes()  # later steps must see what is left of the order
         if order is not None and order.in_matcher is None:
             await self._end(order, _REPLACE_REFUSED)
 
     async def _answer_for_missed(self, run: RuleRun, request: Request, mass: MassRequest) -> None:
-        """Cancel or report the orders of a mass request that the venue will miss, before it answers for the others."""
+        """Cancel or report those orders of a mass request that the matcher will miss. The matcher handles the rest."""
         await self._wait_for_outcomes()
         if isinstance(mass, MassCancel):
             for order in self.orders.select_missed(request, mass):
@@ -361,7 +378,7 @@ class RuleDriver:
         await self._run_until_delay(self._open_run(order.entry.sender, None, [order]), (step,))
 
     def intercept(self, sender: Address, frame: Frame) -> bool:
-        """Answer a request that the venue would serve, if a rule names it. Return whether one does."""
+        """Offer the rules a request that the venue normally answers itself. Return whether a rule took it."""
         request = build_unlogged_request(sender, frame)
         request.steps = self.rules.find_steps(request.fields)
         if request.steps in ((), (ACCEPT,)) or len(self._waiting) >= MAX_WAITING_RULES:
@@ -395,19 +412,20 @@ class RuleDriver:
             needs_no_room = request.kind in ("cancel", "status")
             return (ACCEPT if needs_no_room else Step(do="reject", text=problem),)
         if request.kind == "status" and request.msg_type != ORDER_STATUS_REQUEST:
-            return (ACCEPT,)  # an order that is resent
+            return (ACCEPT,)  # a resent order, which is answered with its status
         fields = request.fields
         if request.kind != "order" and (orders := self.orders.list_orders(request)):
             fields = index_fields(orders[0].state.terms) | fields
         if (token := find_token_name(request.session)) is None:
             return self.rules.select_steps(fields)
-        # The member API sends status requests for its own needs, and its clients get the venue's own rejects.
+        # Bypass the rules in two cases: status requests, which the member API sends for its own use, and invalid
+        # requests, for which a bot must get the venue's real reject.
         if request.kind == "status" or isinstance(request.subject, InvalidOrder | InvalidReplace):
             return (ACCEPT,)
         return _adapt_to_token(self.rules.select_steps(fields | {Tag.SENDER_COMP_ID: token.encode()}))
 
     def _find_excess(self, request: Request) -> str:
-        """Return the limit for which a request cannot have its rule, or an empty string."""
+        """Describe the sandbox limit that keeps a request from running its rule, or return an empty string."""
         if request.problem:
             return request.problem
         if len(self._waiting) >= MAX_WAITING_RULES:
@@ -492,7 +510,10 @@ class RuleDriver:
 
     @asynccontextmanager
     async def _interrupt(self, session: str) -> AsyncIterator[None]:
-        """Run between two requests of a session, or at once if a fault of its rule waits for the client."""
+        """Pause a session's rules between two requests, to run a manual step.
+
+        If a fault step is blocked waiting for the client, the manual step runs at once instead.
+        """
         queue = self._queues[session]
         await self._wait_until(lambda: queue.waits_for_client or not queue.turn.locked())
         async with nullcontext() if queue.waits_for_client else queue.turn:
@@ -514,7 +535,8 @@ class RuleDriver:
     async def send(self, to: Address, step: Step) -> int:
         """Run a `send` step by hand, and return the number of its messages. Raises StepError.
 
-        A message with the ClOrdID of one of the session's orders or requests counts as it would in a rule for that.
+        If a message has the ClOrdID of one of the session's orders or requests, it has the same effect on that order or
+        request as if a rule had sent it.
         """
         async with self._interrupt(to.session):
             messages = self._open_run(to, None, ()).render(step)
@@ -545,15 +567,22 @@ class RuleDriver:
         return published
 
     def _renew_quotes(self) -> None:
-        """Restore the quotes that have traded. That waits for any move under way, which it would otherwise undo."""
+        """Restore the full size of quotes that have traded.
+
+        This is skipped while a record for HOUSE is unfinished. That record may move a quote, and a renewal would undo
+        it.
+        """
         if self._tasks is not None and self._finished >= self._last_house_step:
             self._publish_for_house(self.orders.house.plan_renewals())
 
 
 def _adapt_to_token(steps: Sequence[Step]) -> Sequence[Step]:
-    """Return the steps of a rule for a request of the member API, which does not reply while that is pending."""
+    """Adapt a rule's steps to a request from the member API.
+
+    That API sends no response for a pending request, so `pending` becomes `silent`. A FIX-only step causes a reject.
+    """
     for step in steps:
-        if step.do in FIX_ONLY:  # without it, the bot's test would pass without having tested anything
+        if step.do in FIX_ONLY:  # if the step were skipped, the bot's test would pass without testing it
             return (Step(do="reject", text=f"the step {explain_fix_only(step.do)}; give its rule a `session`"),)
     return [Step(do="silent", after=step.after) if step.do == "pending" else step for step in steps]
 

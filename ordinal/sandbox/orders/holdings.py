@@ -1,4 +1,4 @@
-"""What each participant's fills add up to. A sandbox has no ledger that would book them. Sans-I/O."""
+"""Sums each participant's fills into positions, because a sandbox has no ledger to book them. Sans-I/O."""
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
@@ -32,7 +32,7 @@ class _Traded:
 
 
 class Holdings:
-    """Amounts are exact, as `to_exact` gives them."""
+    """The holdings of all participants. All amounts are fixed-point integers, as `to_exact` returns them."""
 
     def __init__(self) -> None:
         self._traded: defaultdict[str, defaultdict[str, _Traded]] = defaultdict(lambda: defaultdict(_Traded))
@@ -70,7 +70,7 @@ class Holdings:
     def sum_positions(
         self, participant: str, instruments: Mapping[str, Instrument]
     ) -> dict[str, tuple[Cost, Counter[str]]]:
-        """Return, by base asset, the cost of a participant's position and what its trades have added to each asset."""
+        """Return a participant's positions by base asset, each as its cost and its net flow in each asset."""
         positions: dict[str, tuple[Cost, Counter[str]]] = {}
         for symbol, traded in self._traded.get(participant, {}).items():
             base, quote = instruments[symbol].base_asset, instruments[symbol].quote_asset
@@ -78,7 +78,9 @@ class Holdings:
             cost, flows = Cost(found.quantity, found.price, quote), Counter({base: traded.bought})
             flows[quote] -= traded.paid
             flows.subtract(traded.fees)
-            if base in positions:  # the order of the trades in its several instruments is not known
+            # Several instruments have this base asset. The order of their trades is unknown, so there is no average
+            # price.
+            if base in positions:
                 flows.update(positions[base][1])
                 cost = Cost(flows[base])
             positions[base] = cost, flows

@@ -1,8 +1,13 @@
-"""Tells apart the instruments that share a Symbol(55), and names each for the venue. Sans-I/O.
+"""Tells apart the instruments that share a Symbol(55), and gives each a symbol at the venue. Sans-I/O.
 
-A request has a Description of an instrument: a symbol, and qualifiers such as the maturity or the strike. A Listing is
-an instrument of the venue, with all the qualifiers that requests have given it so far. A description fits a listing
-unless a qualifier contradicts it, or they differ in which of the _DEFINING_TAGS they have; see Use.
+A client may send 55=ES both for a future and for its options, but the venue needs one symbol for each book.
+
+- A *qualifier* is a further field that narrows down the instrument, such as the maturity or the strike.
+- A `Description` is how one request names an instrument: a symbol and some qualifiers.
+- A `Listing` is an instrument of the venue, with all the qualifiers that requests have given for it so far.
+
+A description *fits* a listing if no qualifier has different values in the two. An order must also have the same
+_DEFINING_TAGS as the listing, while other requests may omit some; see `Use`.
 """
 
 import hashlib
@@ -45,11 +50,11 @@ COMPONENT_TAGS = (
     Tag.COUPON_RATE,
     Tag.SECURITY_EXCHANGE,
 )
-"""The qualifiers that are in the Instrument component, in its order up to FIX 4.4."""
+"""The qualifiers that belong to FIX's Instrument component, in the field order of FIX 4.4 and earlier."""
 QUALIFIER_TAGS = frozenset((*COMPONENT_TAGS, Tag.CURRENCY, Tag.SETTL_DATE))
 """The tags that can tell two instruments with the same Symbol(55) apart."""
 _DEFINING_TAGS = frozenset((Tag.SYMBOL_SFX, Tag.MATURITY_MONTH_YEAR, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE))
-"""The traits whose absence also means something: a share has no maturity, and a future has no strike."""
+"""The qualifiers whose absence also distinguishes instruments: a share has no maturity, and a future no strike."""
 _NUMBERS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER, Tag.COUPON_RATE)
 _PUT_OR_CALL_OF_CFI = {"OP": "0", "OC": "1"}
 _NAME = re.compile(r"(.+?)((?:\|[0-9]+=[^|]+)*)", re.DOTALL)
@@ -71,7 +76,7 @@ class Description(NamedTuple):
 
 
 def describe(fields: Iterable[Field]) -> Description | None:
-    """Return the instrument that some fields name, if any. Without a Symbol(55), that is their SecurityID(48)."""
+    """Return the instrument that some fields name, if any. SecurityID(48) stands in for a missing Symbol(55)."""
     symbol = b""
     qualifiers: dict[bytes, bytes] = {}
     for tag, value in fields:
@@ -99,20 +104,21 @@ class Use(Enum):
     """What a request does with the instrument that it names."""
 
     ORDER = auto()
-    """It must have all the instrument's _DEFINING_TAGS, and it defines an instrument that was only a symbol."""
+    """An order. It must give all the instrument's _DEFINING_TAGS, and fixes them if they were still open."""
     WATCH = auto()
-    """It may omit qualifiers, as a request for market data does."""
+    """A request for market data, which may omit qualifiers."""
     QUOTE = auto()
-    """As WATCH, for a quote or an order of the counterparty."""
+    """A quote or an order of HOUSE, which may also omit qualifiers."""
     REFER = auto()
-    """As WATCH, but it is about earlier orders, so it says nothing new about the instrument."""
+    """A request about earlier orders, such as a cancel. It may omit qualifiers, and adds none to the instrument."""
 
 
 class Listing(msgspec.Struct):
-    """An instrument: the venue's `symbol` for it, the clients' one, and each qualifier that they have given it.
+    """An instrument, with its `symbol` at the venue, its `client_symbol`, and the qualifiers given for it so far.
 
-    Until it `is_defined`, it stands for whichever contract with that symbol is named first. `quoted_as` is the name in
-    its latest quote. If that has no qualifier, the quote also applies to the other instruments with its symbol.
+    Until `is_defined` is set, the listing is only a symbol, and the first request that names a specific contract claims
+    it. `quoted_as` is the name that its latest quote used. A quote without qualifiers also prices the other instruments
+    with the same symbol.
     """
 
     symbol: str
@@ -123,28 +129,28 @@ class Listing(msgspec.Struct):
 
     @property
     def is_default(self) -> bool:
-        """Whether it was quoted by its symbol alone."""
+        """Whether it was quoted without qualifiers, which makes its quote the default for its symbol."""
         return self.quoted_as == from_wire_text(self.client_symbol)
 
     @property
     def description(self) -> Description:
-        """All that the clients have said about it."""
+        """The clients' symbol, with all the qualifiers given so far."""
         qualifiers = tuple((tag.encode(), value.encode("latin-1")) for tag, value in self.qualifiers.items())
         return Description(self.client_symbol.encode("latin-1"), qualifiers)
 
 
 class Instruments:
-    """The instruments that have been named. `store` gets each one that is new or has changed."""
+    """The instruments that clients have named so far. `store` is called with each new or changed listing."""
 
     def __init__(self, stored: Iterable[Listing], store: Callable[[Listing], None]) -> None:
         self.by_symbol = {listing.symbol: listing for listing in stored}
         """By the venue's symbol."""
         self.originals: dict[Field, bytes] = {}
-        """For each Symbol(55) field with an alias, the symbol that the clients use."""
+        """Maps the Symbol(55) field of each alias at the venue back to the symbol that the clients use."""
         self._store = store
         self._traits: dict[str, _Traits] = {}
         self._siblings: defaultdict[bytes, list[Listing]] = defaultdict(list)
-        """By the clients' symbol, oldest first."""
+        """The listings that share each client symbol, oldest first."""
         self._ordered: dict[Description, Listing] = {}
         for listing in self.by_symbol.values():
             self._index(listing)
@@ -164,9 +170,9 @@ class Instruments:
         return listing
 
     def find(self, named: Description, use: Use = Use.REFER) -> Listing | None:
-        """Return the instrument that fits a description best. Of those that fit equally well, it is the oldest."""
+        """Return the instrument that fits a description best. The oldest wins a tie."""
         traits, fitting = _read_traits(named), self.list_fitting(named, use)
-        if use is Use.QUOTE and named.qualifiers:  # the quote of one contract must not replace that of all
+        if use is Use.QUOTE and named.qualifiers:  # a quote for one contract must not replace the default quote
             fitting = [listing for listing in fitting if listing.is_defined or not listing.is_default]
         elif use is Use.QUOTE:
             fitting = [it for it in fitting if it.is_default] or [it for it in fitting if not it.quoted_as]
@@ -193,7 +199,7 @@ class Instruments:
         if own := self._ordered.get(named) or self.find(named, Use.ORDER):
             yield own.symbol
         yield from (listing.symbol for listing in self._siblings.get(named.symbol, ()) if listing.is_default)
-        if (in_utf_8 := decode_text(named.symbol).encode()) != named.symbol:  # a quote's symbol is never Latin-1
+        if (in_utf_8 := decode_text(named.symbol).encode()) != named.symbol:  # quotes always name a symbol in UTF-8
             yield from self.list_price_sources(named._replace(symbol=in_utf_8))
 
     def list_siblings(self, listing: Listing) -> Sequence[Listing]:
@@ -201,7 +207,7 @@ class Instruments:
         return self._siblings[listing.client_symbol.encode("latin-1")]
 
     def list_distinctions(self, symbol: bytes) -> Sequence[Field]:
-        """Return the qualifiers of the instrument with the venue's `symbol`, if it is not alone with its symbol."""
+        """Return the qualifiers for the venue's `symbol`, if another instrument shares its client symbol."""
         listing = self.by_symbol.get(symbol.decode("latin-1"))
         return listing.description.qualifiers if listing is not None and len(self.list_siblings(listing)) > 1 else ()
 
@@ -244,7 +250,7 @@ class Instruments:
 
 
 def may_mean(named: Description, order: Description | None) -> bool:
-    """Return whether a request can mean the instrument of an order that the venue does not have."""
+    """Return whether a request's description fits the instrument of a FIX-only order, which has no listing."""
     return order is not None and order.symbol == named.symbol and _fits(_read_traits(named), _read_traits(order))
 
 
@@ -260,12 +266,12 @@ def _fits(traits: _Traits, own: _Traits, is_defined: bool = True, use: Use = Use
 
 
 def build_alias(symbol: str) -> str:
-    """Return a symbol that the venue allows, in place of any text."""
+    """Derive a symbol that the venue allows from arbitrary text."""
     return f"{ALIAS_PREFIX}{hashlib.sha256(symbol.encode()).hexdigest()[:16]}"
 
 
 def _read_traits(named: Description) -> _Traits:
-    """Return the qualifiers in a form that is the same in every FIX version, and for every way to write a value."""
+    """Normalize qualifiers, so that they compare equal across FIX versions and across spellings of a value."""
     traits = {tag: value.decode("latin-1") for tag, value in named.qualifiers}
     for tag in _NUMBERS:
         with suppress(KeyError, ArithmeticError):
@@ -280,12 +286,12 @@ def _read_traits(named: Description) -> _Traits:
     if month := month or traits.get(Tag.MATURITY_DATE, "")[:6]:
         traits[Tag.MATURITY_MONTH_YEAR] = month
     if code := traits.get(Tag.CFI_CODE):
-        traits[Tag.CFI_CODE] = code[0]  # the category; clients write X for any of the rest
+        traits[Tag.CFI_CODE] = code[0]  # compare only the category: clients may write X for the other letters
         if code[:2] in _PUT_OR_CALL_OF_CFI:
             traits.setdefault(Tag.PUT_OR_CALL, _PUT_OR_CALL_OF_CFI[code[:2]])
     source = traits.pop(Tag.SECURITY_ID_SOURCE, "")
-    if Tag.SECURITY_ID in traits:  # an ISIN and a CUSIP do not contradict each other
+    if Tag.SECURITY_ID in traits:  # key it by source, so that an ISIN does not contradict a CUSIP
         traits[b"%b/%b" % (Tag.SECURITY_ID, source.encode("latin-1"))] = traits.pop(Tag.SECURITY_ID)
     if traits.get(Tag.CURRENCY, "").encode("latin-1") in named.symbol:
-        traits.pop(Tag.CURRENCY, None)  # in a currency pair, it says which of the two is dealt
+        traits.pop(Tag.CURRENCY, None)  # in a currency pair, it only names the dealt currency
     return traits

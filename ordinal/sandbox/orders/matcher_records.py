@@ -1,4 +1,7 @@
-"""Turns the events of an order that the matcher has into the records with which it reports them. Sans-I/O."""
+"""Turns an order's events into script records, for an order that the matcher has. Sans-I/O.
+
+The matcher executes each record, and writes the report.
+"""
 
 from collections.abc import Mapping
 
@@ -50,7 +53,10 @@ from ordinal.sandbox.wire import append_echo, encode_all, encode_echo
 _Overrides = Mapping[bytes, object]
 _AUCTION_ONLY = (TimeInForce.AT_THE_OPENING, TimeInForce.AT_THE_CLOSE)
 _PATCHED_TAGS = frozenset((*MEMBERS, *IDENTIFIER_TAGS, *DEFAULT_REASONS))
-"""The tags that the proxy sets: groups, IDs, and the reasons, which would otherwise be adapted to the FIX version."""
+"""The tags that the proxy sets in a report, instead of the gateway.
+
+They are groups, IDs and reason codes. A reason code that the gateway set would be adapted to the FIX version.
+"""
 _REPEATED_IN_REJECT = (Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE, Tag.STOP_PX, Tag.TIME_IN_FORCE)
 
 
@@ -90,7 +96,11 @@ def _fits(matched: MatcherOrder, request: Request) -> bool:
 
 
 def build_record(order: Order, event: Event, settings: Settings, is_latest: bool) -> ScriptStep:
-    """Return the record of an event. An order without a position yet can be named only if it `is_latest` to enter."""
+    """Return the script record for an event.
+
+    An order has no position until its entry is read back from the log. Until then, a record can refer to it only as
+    LATEST_ORDER, which requires that it `is_latest`: the last order that was entered.
+    """
     matched, step, after = order.in_matcher, event.step, event.after
     assert matched is not None
     position = LATEST_ORDER if matched.position is None and is_latest else matched.position
@@ -122,7 +132,8 @@ def build_record(order: Order, event: Event, settings: Settings, is_latest: bool
         return AmendFill(participant, position, b"", status, amendment)
     if after.ending is not None:
         return EndOrder(participant, position, _encode(step, fields), after.ending)
-    # The matcher reports any other event as a restatement, whose fields the overrides replace.
+    # The matcher has no record for the remaining events. Send a restatement, and override its fields so that the report
+    # shows the real event.
     record = RestateOrder(participant, position, _encode(step, {Tag.EXEC_RESTATEMENT_REASON: "", **fields}), status)
     new_price = after.price // tick if step.price and after.price else None
     return replace(record, quantity=after.quantity // lot if step.quantity else None, price=new_price)
@@ -145,12 +156,12 @@ def _list_overrides(event: Event) -> _Overrides:
 
 
 def forward_request(request: Request, step: Step, settings: Settings) -> ReleaseRequest:
-    """Return the record that leaves a request to the matcher, or rejects it. It is about no order of the matcher."""
+    """Return the record that releases or rejects a request for which the matcher has no order."""
     tag = Tag.ORD_REJ_REASON if request.kind == "order" else Tag.CXL_REJ_REASON
     fields = {tag: choose_reason(step, tag)} if step.do == "reject" else {}
     subject = request.subject
     if isinstance(subject, InvalidReplace) and not (request.is_refused or request.is_from_token):
-        # A sandbox allows any terms, so the only fault of this replace is that it names no order.
+        # A sandbox allows any terms, so reject this replace for its unknown order, and not for its terms.
         subject = replace(subject, reject_reason=RejectReason.UNKNOWN_ORDER, detail="")
     return _release(request, subject, step, fields, settings, None)
 
@@ -164,9 +175,9 @@ def _release(
     changed: MatcherOrder | None,
     entered: Event | None = None,
 ) -> ReleaseRequest:
-    """Return the record that executes or rejects a request, as `subject`.
+    """Return the record that has the matcher execute or reject a request. The matcher sees `subject` as the request.
 
-    `changed` is the order of a cancel or replace, and `entered` the first event of a new order.
+    `changed` is the order that a cancel or replace refers to. `entered` is the first event of a new order.
     """
     if request.is_duplicate:
         subject = _mark_duplicate(request, subject)
@@ -198,7 +209,10 @@ def _release(
 
 
 def _mark_duplicate(request: Request, subject: SessionRecord) -> SessionRecord:
-    """Return a request that the matcher rejects as a duplicate, even if its ClOrdID's first use has no answer yet."""
+    """Rewrite a request so that the matcher rejects it as a duplicate.
+
+    The matcher cannot always detect the duplicate itself, because the first request with the ClOrdID may still be held.
+    """
     reason = RejectReason.DUPLICATE_CL_ORD_ID
     if isinstance(subject, NewOrder):
         terms = subject.attributes
@@ -233,10 +247,10 @@ def _mark_duplicate(request: Request, subject: SessionRecord) -> SessionRecord:
 
 
 def _point_at_order(request: Request, order: Order, event: Event) -> SessionRecord:
-    """Return the record of a cancel, replace or status request so that the matcher finds its order.
+    """Rewrite a cancel, replace or status request so that the matcher finds its order.
 
-    A request about an order in the real book passes unchanged, so that the venue checks its symbol and side. Any other
-    gets those of its order.
+    The rewritten request has the order's own position, ClOrdID and symbol. A request about an order in the real book
+    normally passes unchanged instead, so that the venue checks its symbol and side.
     """
     subject, matched, cl_ord_id = request.subject, order.in_matcher, event.before.cl_ord_id
     assert matched is not None and isinstance(subject, ChangeRequest | StatusRequest)
@@ -259,7 +273,8 @@ def _point_at_order(request: Request, order: Order, event: Event) -> SessionReco
             terms.side,
         )
     is_for_token = request.is_from_token or order.entry.is_from_token
-    if event.type is ExecType.CHANGE_REJECTED and not (matched.is_in_book or is_for_token):  # its terms do not matter
+    # The replace will be rejected, so its new terms can be left out.
+    if event.type is ExecType.CHANGE_REJECTED and not (matched.is_in_book or is_for_token):
         return ReplaceOrder(
             sequence_index=subject.sequence_index,
             msg_seq_num=subject.msg_seq_num,

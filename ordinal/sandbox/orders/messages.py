@@ -1,4 +1,4 @@
-"""Turns the events of a FIX-only order into messages in FIX 4.4, and any message into its record. Sans-I/O."""
+"""Writes the FIX 4.4 reports of FIX-only orders, and wraps any message in the record that sends it. Sans-I/O."""
 
 from collections.abc import Mapping, Sequence
 
@@ -40,9 +40,9 @@ _TERMS = (
     Tag.MIN_QTY,
     Tag.MAX_FLOOR,
 )
-"""The terms that the venue would report itself. The others are echoed."""
+"""The order fields that the venue's own reports have. An order's other fields are echoed by `list_echoed`."""
 _MAX_FLOOR_TAGS = (Tag.MAX_FLOOR, Tag.DISPLAY_QTY)
-"""Synonyms. An order can have both, and then that of its latest replace comes first."""
+"""Two tags for the displayed quantity. If an order has both, the tag from its latest replace comes first and wins."""
 _UNDISCLOSED_SIDE = 7
 _MULTILEG_SECURITY = 3
 _UNKNOWN_STATUS: dict[bytes, object] = {
@@ -146,10 +146,10 @@ def build_message_record(
     answered: Request | None = None,
     order: Order | None = None,
 ) -> SendMessage:
-    """Return the record that sends a message, which may answer a request, and may report an order.
+    """Return the record that sends a message. The message may answer the request `answered`, and may report `order`.
 
-    The tags of `step` apply to it. A template has no step, and is sent as it is. If the matcher has the order and it is
-    live, the record takes it over.
+    The `tags` of `step` are applied to the message. For a template, `step` is None, and the message is sent verbatim.
+    If `order` is open in the matcher, the record also takes it over, which makes it FIX-only.
     """
     fields, matched = dict(to_fix_4_4(message)), order and order.in_matcher
     is_report = fields[Tag.MSG_TYPE] in (EXECUTION_REPORT, ORDER_CANCEL_REJECT)

@@ -1,12 +1,13 @@
-"""One order of a client, and what the matcher knows of it. Sans-I/O.
+"""One order of a client, and the matcher's view of it. Sans-I/O.
 
-The matcher has every order whose terms it can represent, so that market data, the audit and the operator's commands
-agree with the reports. Any other is a FIX-only order, whose reports the sandbox writes itself. If a step
-goes beyond what the matcher can represent, the sandbox takes the order over, and it is FIX-only from then on.
+An order goes to the matcher whenever the matcher can represent its terms, so that market data, the audit and the
+operator's commands agree with the reports. Any other order is *FIX-only*: the sandbox writes its reports itself. If a
+step needs something that the matcher cannot represent, the sandbox removes the order from the matcher. After this
+*takeover*, the order is FIX-only.
 
-Steps advance an order's state at once, without waiting for the matcher. The matcher can still overrule them, for
-example by rejecting the order during a halt, and then ignores the steps that follow. So whenever none of an order's
-steps is under way, its state is the one that the trade tape shows.
+Steps update an order's state optimistically, without waiting for the matcher. The matcher can still overrule them. For
+example, it may reject the order during a halt, and then ignore the steps that follow. So whenever none of an order's
+steps is in flight, the order's state is read again from the reports on the trade tape.
 """
 
 from dataclasses import dataclass, field
@@ -27,22 +28,22 @@ from ordinal.sandbox.wire import Frame
 
 ORDER_ID_TAGS = (Tag.ORDER_ID, Tag.SECONDARY_ORDER_ID)
 IDENTIFIER_TAGS = (*ORDER_ID_TAGS, Tag.EXEC_ID)
-"""The tags whose value is remembered if a step sets it."""
+"""The ID tags. If a step sets one, the sandbox remembers the value for later reports and requests."""
 _STAGES = {None: Stage.LIVE, OrdStatus.PENDING_NEW: Stage.PENDING, OrdStatus.DONE_FOR_DAY: Stage.DONE_FOR_DAY}
-"""By the status that a step has given the matcher's order. A pending cancel or replace hides the stage."""
+"""The stage of a matcher's order, by the status that a step has set. A pending cancel or replace reveals no stage."""
 
 
 @dataclass(slots=True, eq=False)
 class MatcherOrder:
-    """An order as the log shows it. It has a `position` once the step that enters it is sequenced."""
+    """The matcher's view of an order, as read from the log. `position` is set once its entry step is sequenced."""
 
     attributes: OrderAttributes
     units: Units
     message: bytes
-    """As in OrderState."""
+    """The order's FIX fields, as in `OrderState.message`."""
     position: int | None = None
     is_in_book: bool = False
-    """Whether `match` has entered it, so that other orders can trade with it."""
+    """Whether a `match` step has put it in the real book, where other orders can trade with it."""
     report: OrderReport | None = None
     """The latest report."""
     ending: OrdStatus | None = None
@@ -75,7 +76,7 @@ class MatcherOrder:
         return [*map(identify_trade, self.fills)].index(identify_trade(amended))
 
     def read_state(self, planned: OrderState) -> OrderState:
-        """Return the order's state on the tape. Only the steps know which requests are pending."""
+        """Return the order's state according to the tape. Pending requests are not on it, and come from `planned`."""
         tick, lot = measure_units(self.units)
         quantity, price = self.attributes.quantity * lot, self.attributes.price and self.attributes.price * tick
         if (report := self.report) is None:
@@ -96,13 +97,13 @@ class MatcherOrder:
         )
 
     def read_execution(self, fill: Fill | FillAmended) -> Execution:
-        """Return a fill as a report leaves it."""
+        """Return a fill's quantity, price and ExecID as of one report."""
         tick, lot = measure_units(fill.units)
         lots, ticks = (fill.last_qty, fill.last_px) if isinstance(fill, Fill) else (fill.quantity, fill.price)
         return Execution(lots * lot, ticks * tick, self.find_exec_id(fill.cause, fill.ordinal))
 
     def find_ids(self, cause: int | None = None) -> Fields:
-        """Return its OrderID(37) and any SecondaryOrderID(198) in a report with a cause, or by default now."""
+        """Return the OrderID(37) and any SecondaryOrderID(198), as of the position `cause` or by default now."""
         if self.position is None:
             return {}
         ids = {Tag.ORDER_ID: format_order_id(DEFAULT_SYMBOL_PARTITION, self.position).encode()}
@@ -118,7 +119,7 @@ class MatcherOrder:
 
 
 class Order:
-    """An order that the request `entry` has sent. `key` identifies it from the start, in the sandbox's API."""
+    """A client's order, entered by the request `entry`. `key` is its ID in the sandbox's API."""
 
     __slots__ = (
         "_identifiers",
@@ -138,18 +139,18 @@ class Order:
     def __init__(self, key: str, entry: Request, state: OrderState, in_matcher: MatcherOrder | None = None) -> None:
         self.key, self.entry, self.route = key, entry, entry.route
         self.in_matcher = in_matcher
-        """None for a FIX-only order."""
+        """The matcher's view of the order. None for a FIX-only order."""
         self.changes: list[Request] = []
         """The unanswered cancels and replaces, oldest first."""
         self.steps_under_way = 0
         """The number of its published records whose reports have not been read yet."""
         self.awaits_decision = False
-        """Whether one of those is a cancel or a replace, which the matcher may reject although the order is open."""
+        """Whether a record under way is a cancel or a replace, which the matcher may reject even for an open order."""
         self._state, self._is_stale = state, False
         self._identifiers: Fields = {}
         self._taken_over: MatcherOrder | None = None
         self._late_amendments: dict[int, Fields] | None = None
-        """By its cause, the true state after each bust or correction that an operator has made since the takeover."""
+        """The corrected fields for the report of each operator's bust or correction since the takeover, by cause."""
 
     @classmethod
     def for_matcher(cls, entry: Request, record: NewOrder) -> "Order":
@@ -173,13 +174,13 @@ class Order:
 
     @property
     def is_open(self) -> bool:
-        """`state.is_open`, without the cost of reading the state."""
+        """The same as `state.is_open`, but without the cost of rebuilding the state from the tape."""
         report = self._find_newer_report()
         return self.state.is_open if report is None else report.leaves_qty > 0
 
     @property
     def cl_ord_id(self) -> str:
-        """`state.cl_ord_id`, likewise."""
+        """The same as `state.cl_ord_id`, but without the cost of rebuilding the state from the tape."""
         return (self._find_newer_report() or self._state).cl_ord_id
 
     def _find_newer_report(self) -> OrderReport | None:
@@ -197,7 +198,7 @@ class Order:
 
     @property
     def expire_time(self) -> int:
-        """ExpireTime(126) in nanoseconds if the order is good till then, and otherwise -1."""
+        """ExpireTime(126) in nanoseconds for a GTD order, and otherwise -1."""
         is_dated = self._state.find(Tag.TIME_IN_FORCE) == b"%d" % TimeInForce.GOOD_TILL_DATE
         return parse_timestamp(self._state.find(Tag.EXPIRE_TIME)) if is_dated else -1
 
@@ -257,11 +258,11 @@ class Order:
             self.route = answered.route
 
     def discard(self) -> None:
-        """End an order that has been refused without a report of its own, as by a Reject(3)."""
+        """End an order that was refused without an ExecutionReport, for example by a Reject(3)."""
         self.in_matcher, self._state = None, replace(self._state, ending=OrdStatus.REJECTED)
 
     def list_corrections(self, frame: Frame) -> Fields:
-        """Return the fields to change in one of the venue's messages about the order."""
+        """Return the fields to correct in the venue's message about the order, after overridden IDs or a takeover."""
         if (matched := self.in_matcher or self._taken_over) is None:
             return {}
         exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
@@ -270,19 +271,21 @@ class Order:
         if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
             _, referenced_cause, referenced_ordinal = reference
             changes[Tag.EXEC_REF_ID] = matched.find_exec_id(referenced_cause, referenced_ordinal)
-        if cause is not None:  # a TradeCaptureReport has no patch
+        if cause is not None:  # needed for a TradeCaptureReport, which carries no patch
             changes[Tag.EXEC_ID] = matched.find_exec_id(cause, ordinal)
         if frame.msg_type == EXECUTION_REPORT and self.in_matcher is None:
             if cause is not None:
                 changes |= (self._late_amendments or {}).get(cause, {})
-            elif frame.find(Tag.ORD_STATUS) == b"%X" % OrdStatus.CANCELED:  # a drop copy has asked the matcher
+            # A drop copy's status request was answered by the matcher, to which the takeover was a cancel.
+            elif frame.find(Tag.ORD_STATUS) == b"%X" % OrdStatus.CANCELED:
                 changes |= self._describe()
-            if Tag.ORD_STATUS in changes and frame.find(Tag.EXEC_TYPE) == ExecType.CANCELED:  # FIX 4.2 repeats it
+            # In FIX 4.2, the ExecType of a status report repeats OrdStatus.
+            if Tag.ORD_STATUS in changes and frame.find(Tag.EXEC_TYPE) == ExecType.CANCELED:
                 changes[Tag.EXEC_TYPE] = changes[Tag.ORD_STATUS]
         return changes
 
     def _describe(self) -> Fields:
-        """Return the fields in which the matcher's reports are wrong after a takeover."""
+        """Return the true values of the fields that the matcher's reports get wrong after a takeover."""
         state, terms = self._state, dict(reversed(self._state.terms))
         current = {tag: terms.get(tag, b"") for tag in (Tag.SIDE, Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE)}
         return self._identifiers | {Tag.CL_ORD_ID: state.cl_ord_id.encode("latin-1")} | current | state.describe()

@@ -1,4 +1,4 @@
-"""The requests and orders of a sandbox's clients, as they follow from its symbol partition. Sans-I/O."""
+"""Tracks the requests and orders of a sandbox's clients, from the records of its symbol partition. Sans-I/O."""
 
 import heapq
 from collections.abc import Iterator
@@ -61,19 +61,19 @@ from ordinal.sandbox.rules.rules import ACCEPT
 from ordinal.sandbox.wire import Frame, index_fields, split_fields, to_fix_4_4
 
 _BUYING_SIDES = (b"1", b"3", b"B")
-"""Buy, buy minus, and a multileg order as it is defined."""
+"""The values of Side(54) that buy: buy, buy minus, and "as defined" for a multileg order."""
 _ENDED_ORDERS = 10_000
-"""The least number of ended orders that steps can still refer to."""
+"""The minimum number of ended orders that are kept, so that steps can still refer to them."""
 _MASS_REQUESTS = 1_000
-"""The number of mass requests whose totals stay correct in a resend."""
+"""The number of recent mass requests that are remembered, so that a resend of their reports has the right totals."""
 _REFUSED_REPLACES = 10_000
-"""The number of refused replaces whose ClOrdIDs stand for their orders."""
+"""The number of recent refused replaces whose ClOrdIDs can still be used to refer to their orders."""
 
 
 class ClientOrders:
-    """The state that results from the requests, the steps and the tape.
+    """All clients' orders and unanswered requests, built from the requests, the steps and the trade tape.
 
-    `unanswered` is by the position of each request, and `orders` by key. Both are in the order of their arrival.
+    `unanswered` is keyed by the request's position, and `orders` by `Order.key`. Both are in order of arrival.
     """
 
     def __init__(self, instruments: Instruments) -> None:
@@ -84,19 +84,19 @@ class ClientOrders:
         self.orders: dict[str, Order] = {}
         self.fix_only_count = 0
         self.latest_entered: Order | None = None
-        """The order that the published records mean by LATEST_ORDER."""
+        """The order that was last entered in the matcher. A record can refer to it as LATEST_ORDER."""
         self._by_position: dict[int, Order] = {}
         self._by_cl_ord_id: dict[tuple[str, str], Order] = {}
         self._by_refused_id: dict[tuple[str, str], Order] = {}
-        """The orders of refused replaces. These leave their ClOrdIDs unused, but a later request may name them."""
+        """Orders by the ClOrdID of a refused replace. That ClOrdID stays unused, but a later request may name it."""
         self._by_order_id: dict[tuple[str, bytes], Order] = {}
-        """The orders whose OrderID(37) is not the venue's own. Several may have had one; the latest has it now."""
+        """Orders by an OrderID(37) that the venue did not assign. If several get the same ID, the latest wins."""
         self._expiries: list[tuple[int, str]] = []
         """A heap of the times at which FIX-only orders expire, with their keys. A replace can make an item obsolete."""
         self._has_corrections = False
-        """Whether the venue's reports of any order need other IDs, or the state since a takeover."""
+        """Whether any order has overridden IDs or was taken over, so that the venue's reports may need correcting."""
         self._undecided: dict[int, Request | SendMessage] = {}
-        """By the position of its step, each replace and each takeover whose outcome is not known yet."""
+        """The replaces and takeovers whose outcome is not on the tape yet, by the position of their step."""
         self._missed_totals: dict[tuple[str, bytes], int] = {}
         """By the session and ID of a mass request, the number of its orders that the matcher has missed."""
         self._mass_cancel_ids: dict[tuple[str, str], None] = {}
@@ -153,9 +153,10 @@ class ClientOrders:
             del self._by_refused_id[next(iter(self._by_refused_id))]
 
     def _is_resent_by_token(self, request: Request) -> bool:
-        """Return whether the member API repeats an order or a replace, which must not get a rule of its own.
+        """Return whether a request is the member API's retry of an order or a replace. A retry runs no rule of its own.
 
-        If the first request has no answer yet, its answer will go to this one. Otherwise the matcher answers.
+        If the original request has no answer yet, its answer will be addressed to the retry. Otherwise the matcher
+        answers the retry.
         """
         if not request.is_from_token or request.kind not in ("order", "replace"):
             return False
@@ -232,7 +233,10 @@ class ClientOrders:
     # --- steps
 
     def on_published(self, step: ScriptStep, order: Order | None) -> bool:
-        """Apply what a record means whatever the matcher does. Return False if `on_step` must apply the rest."""
+        """Apply the effects of a just-published record that depend neither on its position nor on the matcher.
+
+        Return False if more remains, which `on_step` applies when the record is read back from the log.
+        """
         if order is not None:
             order.steps_under_way += 1
         if isinstance(step, SendMessage):
@@ -248,7 +252,7 @@ class ClientOrders:
         return not isinstance(step, ReleaseRequest)
 
     def on_step(self, position: int, step: ScriptStep) -> None:
-        """Apply a record of the log. A new order gets its position."""
+        """Apply a script record that was read from the log. A new order learns its position here."""
         step = self._convert_old_step(step)
         if isinstance(step, SendMessage):
             if step.order_position is None:
@@ -357,7 +361,8 @@ class ClientOrders:
             elif isinstance(report, OrderRejected | RequestRejected) and report.reject_reason in ADMISSION_REJECTS:
                 if (order := self._by_position.get(report.cause)) is not None:
                     self._discard(order)
-                elif isinstance(undecided, Request) and not undecided.is_refused:  # that has not used its ClOrdID
+                # A replace that the gateway has refused never took its ClOrdID, so there is nothing to forget.
+                elif isinstance(undecided, Request) and not undecided.is_refused:
                     self._forget_cl_ord_id(undecided)
 
     def _on_order_report(self, order: Order, report: OrderReport, undecided: Request | SendMessage | None) -> None:
@@ -370,7 +375,7 @@ class ClientOrders:
         order.on_report(report)
 
     def adapt_report(self, session: str, frame: Frame) -> Frame:
-        """Return a message of the venue with the IDs that steps have set, and with all orders in its totals."""
+        """Correct a message of the venue: insert the IDs that steps have set, and add missed orders to mass totals."""
         changes: Fields = {}
         if self._has_corrections and (order := self._find_by_own_id(frame.find(Tag.ORDER_ID))):
             changes = order.list_corrections(frame)
@@ -406,7 +411,10 @@ class ClientOrders:
         return [] if named is None else [listing.symbol for listing in self._instruments.list_fitting(named)]
 
     def _use_symbol_of_order(self, request: Request, order: Order) -> None:
-        """Give a request the instrument of its order, if it can mean that. The proxy may have chosen another one."""
+        """Give a request the venue symbol of its order, if the request's description fits that instrument.
+
+        If several instruments fit, the proxy may have chosen a different one.
+        """
         if order.in_matcher is not None and isinstance(request.subject, CancelOrder | ReplaceOrder | StatusRequest):
             symbol = order.in_matcher.attributes.symbol
             if request.symbol != symbol and symbol in self._list_fitting(request):
@@ -415,10 +423,10 @@ class ClientOrders:
     # --- events of many orders
 
     def select_missed(self, request: Request, mass: MassRequest) -> list[Order]:
-        """Return the open orders of a mass request that the matcher will miss, and add them to its total.
+        """Return the open orders of a mass request that the matcher will miss, and add them to the request's total.
 
-        Those are the FIX-only orders, the orders without a report yet, and the orders in all but one of the
-        instruments that share the request's symbol.
+        The matcher misses FIX-only orders, and orders that have no report yet. If several instruments share the
+        request's symbol, it also misses the orders in all but one of them.
         """
         if mass.reject_reason is not None or (isinstance(mass, MassCancel) and self._is_used_in_matcher(request)):
             return []
@@ -447,7 +455,7 @@ class ClientOrders:
         return selected
 
     def _is_used_in_matcher(self, request: Request) -> bool:
-        """Return whether the matcher will reject a mass cancel for its ClOrdID."""
+        """Return whether the matcher will reject a mass cancel because its ClOrdID is a duplicate."""
         order = self._by_cl_ord_id.get((request.participant, request.cl_ord_id))
         return request.is_duplicate or (order is not None and order.in_matcher is not None and order.entry.is_answered)
 
@@ -459,7 +467,7 @@ class ClientOrders:
                 yield order
 
     def on_connection_state(self, report: ConnectionStateReported) -> list[Order]:
-        """If this reports a new cancel on disconnect, return the orders that the matcher did not have."""
+        """If the report shows a new cancel on disconnect, return the affected orders that the matcher did not have."""
         if report.canceled_for == self._canceled_for.get(report.session, 0):
             return []
         self._canceled_for[report.session] = report.canceled_for
@@ -473,7 +481,7 @@ class ClientOrders:
         ]
 
     def _forget_ended(self) -> None:
-        """Forget all but the latest ended orders, and the IDs that neither an order nor a request has now."""
+        """Drop all but the latest ended orders, and the IDs that no current order or request uses."""
         for order in [it for it in self.orders.values() if not it.is_open and not it.changes][:-_ENDED_ORDERS]:
             del self.orders[order.key]
         orders = self.orders.values()

@@ -25,11 +25,11 @@ from ordinal.sandbox.run_ids import new_id
 QUOTE_SIZE = 1_000_000_000
 """The quantity on each side of a quote, unless the instrument's largest order is smaller."""
 _QUOTE_PREFIX = "QUOTE-"
-"""Starts the ClOrdID of a quote's order."""
+"""The ClOrdID prefix of the orders that make up a quote."""
 
 
 class HouseBook:
-    """The orders of HOUSE, as its reports in the log show them. A restart therefore restores the quotes."""
+    """The orders of HOUSE. They are rebuilt from its reports in the log, so the quotes survive a restart."""
 
     def __init__(self) -> None:
         self.changed_at: dict[str, UtcNs] = {}
@@ -37,16 +37,16 @@ class HouseBook:
         self._resting: defaultdict[str, dict[int, OrderReport]] = defaultdict(dict)
         """By symbol and position, the latest report of each order."""
         self._traded: dict[tuple[str, Side], OrderReport] = {}
-        """The latest report of each side of a quote that has traded, until it is renewed."""
+        """By symbol and side, the latest report of each quote order that has traded and is not yet renewed."""
 
     def on_report(self, report: Report) -> None:
-        """Apply a report to HOUSE."""
+        """Apply one of HOUSE's reports."""
         if isinstance(report, MassCanceled):
             self._traded = {key: it for key, it in self._traded.items() if key[0] != report.symbol}
         elif isinstance(report, OrderRejected) and report.cl_ord_id.startswith(_QUOTE_PREFIX):
             self._traded.pop((report.symbol, Side(report.side)), None)
         elif isinstance(report, OrderReport) and report.attributes.time_in_force == TimeInForce.GOOD_TILL_CANCEL:
-            self._on_order_report(report)  # the other side of a scripted fill is immediate or cancel
+            self._on_order_report(report)  # only GTC: the HOUSE side of a scripted fill is an IOC order
 
     def _on_order_report(self, report: OrderReport) -> None:
         attributes = report.attributes
@@ -72,7 +72,7 @@ class HouseBook:
         return (max if side == Side.BUY else min)(orders, key=lambda it: it.attributes.price or 0, default=None)
 
     def find_price(self, symbol: str, is_buy: bool) -> int | None:
-        """Return the price for a client's market order: the ask for a buy and the bid for a sell, or else the other."""
+        """Return the price for a market order: the ask for a buy, the bid for a sell, or else the only side quoted."""
         bid, ask = self.find_best(symbol, Side.BUY), self.find_best(symbol, Side.SELL)
         best = (ask or bid) if is_buy else (bid or ask)
         return None if best is None else (best.attributes.price or 0) * measure_units(best.units)[0]

@@ -1,15 +1,15 @@
 """Turns the steps of one rule into records. Sans-I/O.
 
-The state machine says what a step means. Its events become the matcher's records if the matcher has the order and can
-represent them, and messages otherwise.
+The state machine turns each step into events. If the matcher has the order and can represent an event, the event
+becomes a record for the matcher. Otherwise it becomes a message that the sandbox writes itself.
 
-A burst is fast only if its records reach the matcher in batches, so a step waits for the earlier ones only if it must.
-A record for the matcher need not wait to see whether the order is still open, because the matcher ignores it if not. A
-step waits in these cases:
+Steps are pipelined, because a burst is fast only if its records reach the matcher in batches. A step normally does not
+wait for the outcome of earlier steps. That is safe because the matcher ignores a record for an order that has ended. A
+step does wait in these cases:
 
-- The matcher decides what becomes of the order: it is in the real book, it is being replaced, or a cancel is under way.
+- The matcher decides the order's state: the order is in the real book, or a replace or cancel is in flight.
 - The step needs something that only the log has, such as the ID of a trade.
-- The step sends a message about the matcher's order, which nothing could take back.
+- The step sends its own message about an order that the matcher has. A wrong message could not be taken back.
 """
 
 from collections.abc import Iterator, Sequence
@@ -71,7 +71,7 @@ _CHANGING_TYPES = (
 
 
 class Publication(NamedTuple):
-    """A record to publish, with the order of the matcher that it is about."""
+    """A record to publish, and the order that it is about, if the matcher has that order."""
 
     record: ScriptStep
     order: Order | None = None
@@ -79,13 +79,14 @@ class Publication(NamedTuple):
 
 WAIT: Final = None
 Actions = Iterator[Publication | None]
-"""What to do for a step, in order. WAIT means: continue once the reports of all published records have been read."""
+"""The actions of a step, in order: a record to publish, or WAIT for the reports of all records published so far."""
 
 
 class RuleRun:
-    """The steps for some orders, and for the request about them, if there is one. Other messages go `to` an address.
+    """One execution of a rule, for a request (if any) and the orders that it is about.
 
-    `error` is why the rule has ended early. The matcher may cause it after the step has returned.
+    Messages that belong to no order go to the address `to`. `error` is set if the rule has ended early. That can happen
+    after the failing step has returned, when the matcher rejects its record.
     """
 
     def __init__(
@@ -104,7 +105,7 @@ class RuleRun:
         self._order_ids: dict[bytes, bytes] = {}
         """By ClOrdID, the value of {order_id} for an order that has no OrderID yet."""
         self._named_fill: int | None = None
-        """The number of the fill whose ExecID(17) the request has. A correction gives that fill another ExecID."""
+        """The number of the fill that the request names by ExecID(17). Cached, because a correction changes that ID."""
 
     @property
     def _unanswered(self) -> Request | None:
@@ -113,7 +114,7 @@ class RuleRun:
 
     @property
     def _is_for_token(self) -> bool:
-        """Whether the member API reports the outcome. It knows only the matcher's reports."""
+        """Whether the request or order came from the member API, which sees only the matcher's reports."""
         return any(it.is_from_token for it in (self.request, *(order.entry for order in self.orders[:1])) if it)
 
     def run(self, step: Step) -> Actions:
@@ -137,7 +138,7 @@ class RuleRun:
             yield from self._refuse_match(orders[0].entry, step)
         elif orders:
             if len(orders) > 1 and step.do not in ("bust", "correct"):
-                # If no order of a list is open, the first one gives the step its error.
+                # If no order of a list is open, run the step on the first order, so that it raises the usual error.
                 orders = [order for order in orders if order.state.is_open] or orders[:1]
             for order in orders:
                 yield from self._run_for_order(order, step)
@@ -147,12 +148,13 @@ class RuleRun:
             raise OrderEndedError("the order is not open")
 
     def choose_fallback(self, error: StepError) -> Step | None:
-        """Return the step that answers the request of a rule that has failed, if it still needs an answer."""
+        """Return the step with which to answer a request after its rule has failed, or None if it needs no answer."""
         if self.request is not None and self.request.msg_type == LIST_CANCEL_REQUEST:
             return Step(do="reject", text=f"the list cannot be canceled: {error}")
         if self._lacks_cl_ord_id():
             return _reject_missing(Tag.CL_ORD_ID)
-        return ACCEPT if self.request is not None and self.request.needs_answer else None  # it may be too late
+        # if the order has ended, this gives a too-late reject
+        return ACCEPT if self.request is not None and self.request.needs_answer else None
 
     def _lacks_cl_ord_id(self) -> bool:
         request = self.request
@@ -205,7 +207,7 @@ class RuleRun:
         return order.steps_under_way > 0 and matched.position is None and self._known.latest_entered is not order
 
     def _wait_for_orders(self) -> Actions:
-        """Wait until the tape shows the rule's orders as they are now. Another session may run steps meanwhile."""
+        """Wait until none of the rule's orders has a step in flight. Another session may add steps during the wait."""
         if any(order.in_matcher is not None for order in self.orders):
             yield WAIT
             while any(order.steps_under_way for order in self.orders):
@@ -222,7 +224,10 @@ class RuleRun:
         return plan(state, self.resolve(step, order), Context(change, has_ended_order, self._find_market_price))
 
     def _needs_messages(self, order: Order, events: list[Event]) -> bool:
-        """Return whether the order is FIX-only, or becomes so. Raises StepError if it would have to, but may not."""
+        """Return whether the sandbox must write the reports itself, because the order is or becomes FIX-only.
+
+        Raises StepError if the events need a takeover, but the order must stay in the matcher.
+        """
         if (matched := order.in_matcher) is None:
             return True
         if not events or not (obstacle := find_obstacle(matched, events[-1])):
@@ -230,7 +235,7 @@ class RuleRun:
         last = events[-1]
         must_stay = matched.is_in_book or self._is_for_token
         if last.type is ExecType.REPLACED:
-            return not must_stay  # the matcher then gives its own reason
+            return not must_stay  # if the order must stay, the matcher rejects the replace itself
         price = last.after.price if last.execution is None else last.execution.price
         is_typing_error = self.is_manual and (price is None or price > 0)
         if must_stay or is_typing_error:
@@ -267,7 +272,7 @@ class RuleRun:
     # --- templates
 
     def resolve(self, step: Step, order: Order | None) -> Step:
-        """Return a step with what it takes from its request and order: its fill, and the values of placeholders."""
+        """Return a step with its placeholders filled in, or with the number of the fill that the request names."""
         request = self.request
         if step.do in ("bust", "correct") and step.fill is None and order and request and Tag.EXEC_ID in request.fields:
             exec_id = request.fields[Tag.EXEC_ID]
@@ -308,13 +313,13 @@ class RuleRun:
         return values.get(name) or None
 
     def _find_reported(self, cl_ord_id: bytes) -> Order | None:
-        """Return the rule's order that has a ClOrdID, or an unanswered cancel or replace with it."""
+        """Return the rule's order with this ClOrdID, which may also be that of an unanswered cancel or replace."""
         text = cl_ord_id.decode("latin-1")
         named = (it for it in self.orders if text in (it.state.cl_ord_id, *(each.cl_ord_id for each in it.changes)))
         return next(named, None)
 
     def send(self, message: list[Field]) -> Actions:
-        """Yield the actions that send a template's message. If that answers the request, no later step does."""
+        """Yield the actions that send a template's message. If it answers the request, later steps will not."""
         report, request = index_fields(to_fix_4_4(message)), self._unanswered
         exec_type = report.get(Tag.EXEC_TYPE)
         is_event = report[Tag.MSG_TYPE] == EXECUTION_REPORT and exec_type != ExecType.STATUS
@@ -333,11 +338,11 @@ class RuleRun:
 def _publish_message(record: SendMessage) -> Actions:
     yield Publication(record)
     if record.order_position is not None:
-        yield WAIT  # for the takeover, which fails if the order has just ended
+        yield WAIT  # wait for the takeover, which fails if the order has just ended
 
 
 def _is_answer(message: Fields, request: Request, is_reported: bool) -> bool:
-    """Return whether a message in FIX 4.4 answers a request. `is_reported` is whether it reports its order."""
+    """Return whether a FIX 4.4 message answers a request. `is_reported` says that it reports the request's order."""
     msg_type, exec_type = message[Tag.MSG_TYPE], message.get(Tag.EXEC_TYPE)
     if msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
         return True
@@ -352,7 +357,7 @@ def _is_answer(message: Fields, request: Request, is_reported: bool) -> bool:
 
 
 def _reject_missing(tag: bytes) -> Step:
-    """Return the step that answers a request with the Reject(3) of the venue for a missing tag."""
+    """Return a step that sends the same Reject(3) as the venue does for a missing tag."""
     code = SessionRejectReason.REQUIRED_TAG_MISSING
     message = f"35=3|45={{34}}|371={int(tag)}|372={{35}}|373={code.reason}|58={code.format().text}"
     return Step(do="send", message=message)

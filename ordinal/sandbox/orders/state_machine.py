@@ -11,13 +11,15 @@ An order passes these stages, and can end in any of them:
 
 It ends with a status such as CANCELED, or when it is filled. Only a filled order can open again, by a bust.
 
-- A step that changes an unacknowledged order acknowledges it first. An answer to another request needs only that the
-  order has had some report.
-- A fill can follow the order's end only in the rule that has ended it, and never follows a reject.
-- Pending Cancel outranks Pending Replace. Both outrank the stage, and that outranks the quantities.
+- A step that changes an unacknowledged order acknowledges it first. To answer a cancel, replace or status request, any
+  earlier report of the order is enough, even Pending New.
+- A late fill, after the order's end, is possible only in the rule that ended the order, and never after a reject.
+- OrdStatus is the first of these that applies: Pending Cancel, Pending Replace, the status of the stage (Pending New or
+  Done for Day), and the status that the filled quantity implies.
 
-A report from a template is no step's event, but the client believes it. `apply_report` therefore gives the order the
-state that a report states. It also restores the orders that the matcher does not have from their reports in the log.
+A `send` step can also send a report from a template, which bypasses `plan`. The client believes that report, so
+`apply_report` sets the order's state to what it says. After a restart, the same function rebuilds the FIX-only orders
+from their reports in the log.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -84,11 +86,11 @@ class ExecType(bytes, Enum):
 
 
 PENDING_TYPES = (ExecType.PENDING_NEW, ExecType.PENDING_CANCEL, ExecType.PENDING_REPLACE)
-"""The events that announce an answer instead of giving one."""
+"""The events that report a request as pending, and so do not answer it."""
 
 
 class Execution(NamedTuple):
-    """A fill as it stands now. A busted one has the quantity 0. `exec_id` is that of its latest report, once known."""
+    """A fill after any corrections. A busted fill has quantity 0. `exec_id` is from its latest report, once known."""
 
     quantity: int
     price: int
@@ -96,10 +98,11 @@ class Execution(NamedTuple):
 
 
 class OrderState(Struct, frozen=True):
-    """An order between two events. All numbers are exact amounts, and `notional` is a sum of their products.
+    """An order's state between two events.
 
-    `message` has the terms that the client has sent, except that steps may have changed `quantity` and `price` since.
-    An order without a quantity has 0, and one without a limit has no price. A share of it is rounded down to the `lot`.
+    All numbers are exact amounts (see `amounts`). `notional` is the sum of quantity * price over the fills. `message`
+    has the fields that the client sent, but steps may have changed `quantity` and `price` since. `quantity` is 0 if the
+    order has none, and `price` is None if it has no limit. A percentage of the order is rounded down to a whole `lot`.
     """
 
     cl_ord_id: str
@@ -135,7 +138,7 @@ class OrderState(Struct, frozen=True):
 
     @property
     def is_unknown(self) -> bool:
-        """Whether its first report has rejected it. Requests about it are answered as if it had never been sent."""
+        """Whether the order was rejected on entry. Requests about it are answered as for an unknown order."""
         return self.stage is Stage.RECEIVED and self.ending is not None
 
     @property
@@ -145,7 +148,7 @@ class OrderState(Struct, frozen=True):
 
     @property
     def interim_status(self) -> OrdStatus | None:
-        """The status of an open order, if its quantities do not imply it."""
+        """The pending or done-for-day status of an open order, or None if it is simply new or partly filled."""
         if self.pending:
             has_cancel = any(request.kind == "cancel" for request in self.pending)
             return OrdStatus.PENDING_CANCEL if has_cancel else OrdStatus.PENDING_REPLACE
@@ -175,10 +178,11 @@ class OrderState(Struct, frozen=True):
 
 
 class Event(NamedTuple):
-    """One report, with the step that gives it its text and tags.
+    """One report to the client. `step` supplies its text and tags.
 
-    `request` is the cancel, replace or status request that it is about, and `reason` has its reason field, if any.
-    A fill, correction or bust reports `execution`, which is the order's fill with the index `fill_index`.
+    `request` is the cancel, replace or status request that the report is about, if any. `reason` has the report's
+    reason field, if any. A fill, correction or bust has its amounts in `execution`. A correction or bust also has the
+    index of the amended fill in `fill_index`.
     """
 
     type: ExecType
@@ -197,7 +201,7 @@ class Event(NamedTuple):
 
     @property
     def status(self) -> OrdStatus:
-        """OrdStatus(39) of the report. The one that fills an order still shows a pending request (matrix B.1.c)."""
+        """OrdStatus(39) of the report. A final fill still shows a pending cancel or replace (matrix B.1.c)."""
         is_filling = self.type in (ExecType.FILL, ExecType.REPLACED) and self.after.ending is None
         return (self.after.interim_status if is_filling else None) or self.after.status
 
@@ -279,7 +283,7 @@ def _answer(order: OrderState, step: Step, request: Request, context: Context) -
             reason = choose_reason(step, Tag.CXL_REJ_REASON)
         else:
             reason = _UNKNOWN_ORDER if order.is_unknown else _TOO_LATE_TO_CANCEL
-            step = ACCEPT  # its text and tags were meant for the report of a success
+            step = ACCEPT  # drop the step's text and tags, which were meant for a successful request
         return Event(
             type=ExecType.CHANGE_REJECTED,
             before=order,
@@ -297,7 +301,7 @@ def _answer(order: OrderState, step: Step, request: Request, context: Context) -
 
 
 def apply_replace(order: OrderState, request: Request) -> OrderState:
-    """Return an order with the terms of a replace. It keeps those that the replace neither has nor makes obsolete."""
+    """Return an order with the terms of a replace. Fields that the replace omits are kept, unless now obsolete."""
     replaced = add_members(tag for tag, _ in request.terms) | {Tag.EXEC_INST}
     if request.fields.get(Tag.ORD_TYPE) not in (None, order.find(Tag.ORD_TYPE)):
         replaced |= {Tag.PRICE, Tag.STOP_PX}
@@ -368,7 +372,7 @@ def _amend(order: OrderState, step: Step, context: Context) -> Event:
 
 
 def _set_fill(order: OrderState, index: int, new: Execution) -> OrderState:
-    """Return an order in which a fill has taken the place of the one with an index, or follows the last."""
+    """Return the order with its fill at `index` replaced by `new`. An index past the end appends the fill."""
     old = order.fills[index] if index < len(order.fills) else Execution(0, 0)
     return replace(
         order,
@@ -382,7 +386,11 @@ def _set_fill(order: OrderState, index: int, new: Execution) -> OrderState:
 
 
 def count_quantity(order: OrderState, text: str) -> int:
-    """Convert a step's quantity. A share is rounded down, to a whole number if the order has one, but not to 0."""
+    """Convert a step's quantity, such as `30` or `50%`.
+
+    A percentage is rounded down to whole units if the order's quantity is whole, and otherwise to lots. It is never
+    rounded down to 0.
+    """
     if not text.endswith("%"):
         return to_amount(text)
     unit = order.lot if order.quantity % ONE or ONE % order.lot else ONE
@@ -390,7 +398,7 @@ def count_quantity(order: OrderState, text: str) -> int:
 
 
 def _find_price(order: OrderState, text: str | None, context: Context) -> int:
-    """Convert a step's price, by default the limit. An order without one has its stop price or the market price."""
+    """Convert a step's price, which defaults to the limit. Without a limit, the stop or market price stands in."""
     if text and not text.startswith("limit"):
         return to_amount(text)
     limit = order.price
@@ -400,7 +408,7 @@ def _find_price(order: OrderState, text: str | None, context: Context) -> int:
 
 
 def _convert_cash(order: OrderState, price: int | None, context: Context) -> OrderState:
-    """Give an order for a cash amount the quantity that this buys at a price, by default its own (matrix L.1.b)."""
+    """Set a cash order's quantity to what its cash buys at `price`, by default the order's own (matrix L.1.b)."""
     if not order.is_for_cash or not (cash := parse_amount(order.find(Tag.CASH_ORDER_QTY))):
         return order
     if (price := _find_price(order, None, context) if price is None else price) <= 0:
@@ -409,11 +417,11 @@ def _convert_cash(order: OrderState, price: int | None, context: Context) -> Ord
     return replace(order, quantity=order.cum_qty + affordable_lots * order.lot)
 
 
-# --- reports that are given
+# --- reports from templates and from the log
 
 
 def apply_report(order: OrderState, report: Fields, request: Request | None) -> OrderState:
-    """Return the state that an ExecutionReport in FIX 4.4 states. `request` is the one that it is about, if any."""
+    """Return an order's state after a FIX 4.4 ExecutionReport. `request` is the request that it is about, if any."""
     exec_type, status = report.get(Tag.EXEC_TYPE), _STATUSES.get(report.get(Tag.ORD_STATUS, b""))
     if exec_type in PENDING_TYPES:
         is_change = request is not None and request.kind in ("cancel", "replace")
@@ -431,7 +439,7 @@ def apply_report(order: OrderState, report: Fields, request: Request | None) -> 
         return replace(order, stage=Stage.DONE_FOR_DAY)
     if exec_type not in (ExecType.REJECTED, ExecType.BUST, ExecType.CORRECTION):
         order = replace(order, stage=Stage.LIVE)
-    is_filled_early = status is OrdStatus.FILLED and order.is_open  # a template need not have every quantity
+    is_filled_early = status is OrdStatus.FILLED and order.is_open  # a template may omit the quantities
     return replace(order, ending=status) if status in ENDINGS.values() or is_filled_early else order
 
 
@@ -450,5 +458,5 @@ def _count_fills(order: OrderState, report: Fields) -> OrderState:
 
 
 def find_fill(order: OrderState, exec_id: bytes | None) -> int | None:
-    """Return the number, from 1, of the last fill whose latest report has an ExecID(17)."""
+    """Return the number, from 1, of the last fill whose latest report has this ExecID(17)."""
     return max((number for number, fill in enumerate(order.fills, 1) if fill.exec_id == exec_id), default=None)

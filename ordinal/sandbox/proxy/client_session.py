@@ -1,4 +1,4 @@
-"""The session state of one client connection, which is restored in the new venue after a reset. Sans-I/O."""
+"""Tracks a client's session state, so that the proxy can restore it in the new venue after a reset. Sans-I/O."""
 
 from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -36,14 +36,14 @@ _NOT_REPEATED = frozenset(
 )
 _MARKET_DATA_REQUEST_REJECT = b"Y"
 _DUPLICATE_ID = b"1"
-"""The MDReqRejReason(281) with which the subscription that has the ID continues."""
+"""The MDReqRejReason(281) for a duplicate MDReqID. The existing subscription with that ID continues."""
 _REQUEST_ID_TAGS = {**REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID}
 _TRADE_REQUEST_REJECTED = b"2"
 _DUPLICATE_TRADE_REQUEST_ID = TradeRejectReason.DUPLICATE_TRADE_REQUEST_ID.name.encode()
 
 
 class ClientSession:
-    """Follows the messages of a connection, from its `logon` on."""
+    """Tracks the sequence number and the subscriptions of one connection, starting from its `logon`."""
 
     def __init__(self, logon: Frame) -> None:
         self.logon = logon
@@ -89,14 +89,15 @@ class ClientSession:
                 self._scripted &= subscriptions.keys()
 
     def reuses_id(self, frame: Frame) -> bool:
-        """Return whether a message subscribes with the ID of a request that may yet be rejected.
+        """Return whether a message subscribes with the ID of an earlier request that may still be rejected.
 
-        A reject names only the ID, so the earlier request must have its answer first. Call `on_confirmed` then.
+        A reject names only the ID, so it would be unclear which of the two requests it means. The caller must wait for
+        the earlier request's answer, and then call `on_confirmed`.
         """
         return _find_request_id(frame) in self._unconfirmed and frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == SUBSCRIBE
 
     def on_confirmed(self) -> None:
-        """Note that each request so far has had its reject, if it gets one."""
+        """Note that all requests so far have been answered, so that no reject of them is still to come."""
         self._unconfirmed.clear()
 
     def on_intercepted(self, frame: Frame) -> None:
@@ -127,10 +128,10 @@ class ClientSession:
         return Frame(frame.begin_string, [*frame.fields[:end], *missing, *frame.fields[end:]])
 
     def list_repeats(self, sending_time: bytes, resend_from: int | None) -> tuple[list[Frame], list[Frame]]:
-        """Return the messages that restore the session, numbered from 1: those for the venue, and those for the rules.
+        """Return the messages that restore the session in a new venue, numbered from 1, as two lists.
 
-        The first are the Logon, a request for a resend that was cut short, and the subscriptions that the venue has
-        served. The others are the subscriptions that a rule has answered.
+        The first list is for the venue: the Logon, a ResendRequest if the reset interrupted a resend, and the
+        subscriptions that the venue served. The second list has the subscriptions that a rule answered.
         """
         frames = [self.logon]
         if resend_from is not None:
@@ -156,7 +157,7 @@ def _find_request_id(frame: Frame) -> Field | None:
 
 
 def _ends_trade_subscription(ack: Frame) -> bool:
-    """Return whether a TradeCaptureReportRequestAck(AQ) says that no subscription has its ID."""
+    """Return whether a TradeCaptureReportRequestAck(AQ) rejects a subscription, other than for a duplicate ID."""
     is_new_reject = (
         ack.find(Tag.TRADE_REQUEST_STATUS) == _TRADE_REQUEST_REJECTED and ack.find(Tag.POSS_DUP_FLAG) != b"Y"
     )

@@ -1,4 +1,4 @@
-"""Tells the user of a FIX engine what to change if its defaults do not suit the sandbox. Sans-I/O."""
+"""Detects when a client's FIX engine does not suit the sandbox's options, and suggests the remedy. Sans-I/O."""
 
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.fields import timestamp_text
@@ -20,9 +20,9 @@ _REQUIRED_TAG_MISSING = b"1"
 
 
 def refuse_version(logon: Frame, now_ns: UtcNs) -> Frame | None:
-    """Return the Logout for a Logon in a version that the sandbox lacks, or else None.
+    """Return the Logout for a Logon in an unsupported FIX version, or None if the version is supported.
 
-    It is in the client's own version, because an engine discards a message in any other.
+    The Logout uses the client's own version, because its engine would discard a message in any other.
     """
     if logon.msg_type != LOGON:
         return None
@@ -39,7 +39,7 @@ def refuse_version(logon: Frame, now_ns: UtcNs) -> Frame | None:
 
 
 def find_remedy(data: bytes, frame: Frame | None) -> str:
-    """Return the option that a client's input shows it to need, or an empty string. `frame` is None if garbled."""
+    """Return advice if a client's input shows that it needs another sandbox option. `frame` is None if garbled."""
     if frame is None:
         return "the client uses TLS; start the sandbox with --tls" if data.startswith(TLS_HANDSHAKE) else ""
     tag = frame.find(Tag.REF_TAG_ID) if frame.msg_type == REJECT else b""
@@ -54,7 +54,10 @@ def find_remedy(data: bytes, frame: Frame | None) -> str:
 
 
 def suggest_reset(frame: Frame, reset_command: str) -> Frame:
-    """Add the remedy to the reject of a used ClOrdID. Sample clients number their orders from 1 in every run."""
+    """Add advice to the reject of a duplicate ClOrdID.
+
+    Sample clients often get this reject, because they number their orders from 1 in every run.
+    """
     text = frame.find(Tag.TEXT)
     if not text.startswith(DUPLICATE_TEXT):
         return frame

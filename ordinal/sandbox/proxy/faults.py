@@ -32,7 +32,7 @@ class Fault(Table, frozen=True, kw_only=True):
 
 
 class Outcome(NamedTuple):
-    """What to send for one message, after `delay_s`, and the names of the faults that have occurred at it."""
+    """The result of applying faults to one message: the frames to send, their delay, and the faults that fired."""
 
     frames: list[bytes]
     delay_s: float
@@ -65,7 +65,7 @@ class FaultScript:
         return bool(self._count(("reject",)))
 
     def count_event(self) -> Outcome:
-        """Count an event of the member API, and return the faults that are due. It has no frames."""
+        """Count an event of the member API, and return the faults that are due. The outcome has no frames."""
         due = self._count(("delay", "disconnect"))
         return Outcome([], self._delay_s + sum(float(fault.seconds) for fault in due), [fault.fault for fault in due])
 
@@ -92,6 +92,6 @@ class FaultScript:
 
 
 def _mark_duplicate(frame: Frame) -> Frame:
-    """Return a message as it would be resent. Without PossDupFlag(43), a client would have to log out."""
+    """Return a copy with PossDupFlag(43)=Y. Without the flag, a client would log out for the low MsgSeqNum."""
     resent = (Tag.POSS_DUP_FLAG, b"Y"), (Tag.ORIG_SENDING_TIME, frame.find(Tag.SENDING_TIME))
     return Frame(frame.begin_string, [frame.fields[0], *resent, *frame.fields[1:]])

@@ -29,17 +29,17 @@ from ordinal.sandbox.wire import from_wire_text
 
 MAX_SESSIONS = 500
 PASSWORD_HASH = PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash(DEMO, salt=b"sandbox-salt")
-"""The hash of the password that the proxy sends for every client. It protects nothing, so it is the cheapest."""
+"""The hash of the password that the proxy sends for every client. It protects nothing, so its cost is minimal."""
 
 _ANY_PRECISION = {"tick": "0.000000001", "lot": "0.00000001", "largest_order": "90000000000"}
 _TITLE_LENGTH = 128
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,31}")
 _NAME_LENGTH = 27
-"""Leaves room for a suffix within the 32 characters of a name."""
+"""The length to which a name is cut before it gets a suffix such as `.2`. A name may have 32 characters."""
 
 
 class Identity(NamedTuple):
-    """What makes a FIX session from the client's side, and the purpose of the port that it connects to."""
+    """The key of a client's session: the purpose of the port, and the version and IDs in the client's Logon."""
 
     purpose: Purpose
     begin_string: str
@@ -50,7 +50,10 @@ class Identity(NamedTuple):
 
 
 class FirstUse:
-    """Knows the venue's name for each client and symbol. `file` and one beside it keep them across restarts."""
+    """Maps clients and their symbols to names at the venue, and creates what is missing.
+
+    `file` stores the clients across restarts, and `instruments.jsonl` beside it stores the instruments.
+    """
 
     def __init__(self, operator: OperatorService, file: Path, dialect: str) -> None:
         self.dialect = dialect
@@ -68,7 +71,7 @@ class FirstUse:
         """The BeginString(8) of each session."""
 
     async def close(self) -> None:
-        """Wait for the change under way, and refuse later ones, which could reach the next venue in this directory."""
+        """Wait for any change in progress, and refuse later ones, which could end up in the venue after a reset."""
         async with self._turn:
             self._is_closed = True
 
@@ -104,7 +107,8 @@ class FirstUse:
     async def open_token(self, secret: str) -> None:
         """Create a trader's token, unless the secret is or was in use. Raises ApiError or CommandError.
 
-        The token and its participant are named after the secret, or else after its hash: a long secret may be real.
+        The token and its participant are named after the secret if that is a valid, free name. Otherwise they are named
+        after its hash, which also avoids showing a long secret that may be a real one.
         """
         async with self._take_turn():
             state, token_hash = await self._operator.read_state(), hash_token(secret)
@@ -133,7 +137,7 @@ class FirstUse:
         return next(name for name in itertools.chain([base[:32]], suffixed) if name not in taken)
 
     def _widen_drop_copies(self, state: VenueState, newest: dict[str, Session], *others: str) -> list[Session]:
-        """Return each drop copy that was created on first use, with every participant that trades in its scope."""
+        """Return the drop copies that were created on first use, with their scope set to all trading participants."""
         sessions = {name: record.session for name, record in state.sessions.items()} | newest
         owners = (it.participant for it in sessions.values() if it.purpose == "order_entry")
         trading = tuple(dict.fromkeys((*owners, *others)))
@@ -145,7 +149,7 @@ class FirstUse:
         return [replace(it, scope_participants=trading) for it in own if it.participant == it.comp_id]
 
     async def open_instruments(self, named: Iterable[tuple[Description, Use]]) -> list[str]:
-        """Return the venue's symbol for each instrument, which then exists. Raises like `open_sessions`."""
+        """Return the venue's symbol for each instrument, creating any that is new. Raises like `open_sessions`."""
         listings = [self.instruments.resolve(*each) for each in named]
         if new := {listing.symbol: listing for listing in listings if listing.symbol not in self._listed}:
             async with self._take_turn():
@@ -156,7 +160,7 @@ class FirstUse:
         return [listing.symbol for listing in listings]
 
     def _describe_instrument(self, state: VenueState, listing: Listing) -> Instrument:
-        """Return a new instrument. It has the settings of the first one with its symbol, which may be declared."""
+        """Return a new instrument, with the settings of the first instrument that has the same client symbol."""
         name = None if listing.symbol == listing.client_symbol else from_wire_text(listing.client_symbol)
         first = self.instruments.list_siblings(listing)[0]
         if first is not listing:
@@ -178,10 +182,11 @@ class FirstUse:
 
 
 def _describe_session(state: VenueState, identity: Identity, name: str, dialect: Any) -> Session:
-    """Return a client's session. One that was declared for its SenderCompID gives the settings."""
+    """Return a client's session, with the settings of any session that was declared for its SenderCompID."""
     if record := state.sessions.get(name):
         is_own = _is_from_first_use(record) and record.session.participant == name
-        return replace(record.session, dialect=dialect) if is_own else record.session  # a restart may change it
+        # --dialect may have changed at a restart
+        return replace(record.session, dialect=dialect) if is_own else record.session
     declared = state.sessions.get(identity.sender_comp_id)
     if declared and declared.session.purpose == identity.purpose and not _is_from_first_use(declared):
         return replace(declared.session, comp_id=name)
@@ -198,7 +203,7 @@ def _is_current(state: VenueState, session: Session) -> bool:
 
 
 def _read_listings(file: Path) -> Iterator[Listing]:
-    """Yield each state of each instrument, oldest first."""
+    """Yield the stored listings, oldest first. A listing appears again each time it has changed."""
     if not file.exists():
         return
     for line in file.read_bytes().splitlines():

@@ -23,13 +23,14 @@ _UNSERVED_TAGS = frozenset(
 )
 """The filters of a MarketDataRequest that the venue lacks, with the members of those that are groups."""
 _UNSERVED_VALUES = ((Tag.AGGREGATED_BOOK, b"N"), (Tag.MD_BOOK_TYPE, b"3"))
-"""Both ask for a book by order. The venue's is by price."""
+"""The fields that request market by order. The venue has only market by price."""
 
 
 def omit_unserved(request: Frame) -> tuple[Frame, list[Field]]:
-    """Return a MarketDataRequest without what the venue would reject it for, and the fields that were left out.
+    """Remove from a MarketDataRequest what the venue would reject. Return the request and the removed fields.
 
-    If none of its entry types exists, they stay, so that the venue rejects it and lists those that do.
+    If the venue supports none of the requested entry types, they are all kept. The venue then rejects the request, and
+    lists the types that it supports.
     """
     if request.msg_type != MARKET_DATA_REQUEST:
         return request, []

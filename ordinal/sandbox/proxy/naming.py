@@ -20,7 +20,7 @@ Symbols = Mapping[Description, bytes]
 
 WATCHING_TYPES = (MARKET_DATA_REQUEST, SECURITY_STATUS_REQUEST, SECURITY_LIST_REQUEST)
 FILTERING_TYPES = (*WATCHING_TYPES, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST)
-"""The requests that the venue would reject for a qualifier."""
+"""The requests that the venue would reject if they had a qualifier, so the proxy removes their qualifiers."""
 _NAMING_TAGS = QUALIFIER_TAGS | {Tag.SYMBOL}
 _ORDER_OF_FIX_5_0 = [tag for tag in COMPONENT_TAGS if tag not in (Tag.PUT_OR_CALL, Tag.MATURITY_DAY)]
 _ORDER_OF_FIX_5_0.insert(_ORDER_OF_FIX_5_0.index(Tag.COUPON_RATE), Tag.PUT_OR_CALL)
@@ -29,13 +29,13 @@ _COMPONENT_ORDERS: Mapping[bytes, Sequence[bytes]] = {
     b"FIX.4.4": [tag for tag in COMPONENT_TAGS if tag not in (Tag.MATURITY_DAY, Tag.EXERCISE_STYLE)],
     b"FIXT.1.1": _ORDER_OF_FIX_5_0,
 }
-"""QuickFIX/J insists on this order within a repeating group."""
+"""The order of the qualifiers in each FIX version. QuickFIX/J requires this order within a repeating group."""
 _OWN_QUALIFIERS = (Tag.SECURITY_ID, Tag.MATURITY_MONTH_YEAR, Tag.MATURITY_DATE)
-"""The venue itself writes these for an instrument that is declared with identifiers or a closing time."""
+"""The qualifiers that the venue writes itself, for an instrument declared with identifiers or a closing time."""
 
 
 def list_named(request: Frame) -> list[tuple[Description, Use]]:
-    """Return each instrument that a message names, and what it does with it."""
+    """Return each instrument that a message names, with the message's `Use` of it."""
     if request.msg_type in WATCHING_TYPES:
         return [(named, Use.WATCH) for part in _split_entries(request) if (named := describe(part))]
     named = describe(request.fields)

@@ -1,13 +1,16 @@
 """Chooses and sets the sequence numbers of a sandbox's sessions.
 
-A client with a file store continues its numbers, but a sandbox's log is new. The first Logon therefore decides them. It
-has the client's own number, but seldom the one that the client expects, and either mistake has a price. A reply that is
-too low ends the connection. One that is too high needs a gap fill, whose cost in some engines grows with the gap.
+A client with a file store continues its sequence numbers, but each sandbox starts with a new log. The sandbox therefore
+adopts the numbers at the client's first Logon. That Logon shows the client's outbound number, but seldom the number
+that the client expects in the reply. A reply with too low a number ends the connection. Too high a number needs a gap
+fill, which some engines process more slowly the larger it is.
 
-So the process remembers each client across resets. For one that it does not know, it guesses, and errs on the low side:
+So the process remembers each client's numbers across resets. For an unknown client it guesses, and errs on the low
+side:
 
-- Most engines answer a low number with a Logout that names the right one. The next Logon gets that.
-- Others name none, or only disconnect. Until a client has shown that it accepts a guess, the next guess is higher.
+- Most engines answer too low a number with a Logout that names the right one. The next reply uses that number.
+- Other engines name no number, or just disconnect. Each guess is then higher than the last, until the client accepts
+  one.
 """
 
 import re
@@ -28,13 +31,13 @@ from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, Identity
 from ordinal.sandbox.wire import Frame
 
 _SMALL_GAP = 1_000
-"""The most by which a first guess exceeds the client's own number, and the rise from there to the second guess."""
+"""The most by which the first guess exceeds the client's own MsgSeqNum. The second guess is also this much higher."""
 _GROWTH = 4
-"""A first guess allows for this many answers to each message. Each rise is also this many times the previous one."""
+"""The factor from the client's own MsgSeqNum to the first guess, and from each increase of the guess to the next."""
 _HIGHEST_GUESS = 2_000_000_000
-"""Many engines keep a sequence number in 31 bits."""
+"""The highest guess. Many engines keep a sequence number in a signed 32-bit integer."""
 _EXPECTED = re.compile(rb"expect\D*([1-9][0-9]{0,17})", re.IGNORECASE)
-"""QuickFIX, QuickFIX/J, QuickFIX/n and QuickFIX/Go all write `MsgSeqNum too low, expecting 17 but received 2`."""
+"""Finds the expected number in a Logout. QuickFIX engines write `MsgSeqNum too low, expecting 17 but received 2`."""
 
 
 class Numbers(NamedTuple):
@@ -44,7 +47,7 @@ class Numbers(NamedTuple):
     next_out: int | None = None
 
     def fill_from(self, other: "Numbers") -> "Numbers":
-        """Return these numbers, with that of `other` in place of a missing one."""
+        """Return these numbers, with any missing one taken from `other`."""
         return Numbers(self.next_in or other.next_in, self.next_out or other.next_out)
 
 
@@ -54,10 +57,11 @@ def read_number(frame: Frame, tag: bytes = Tag.MSG_SEQ_NUM) -> int:
 
 
 class Forecast(NamedTuple):
-    """The MsgSeqNum that a client will expect in the reply to its next Logon.
+    """A prediction of a client's sequence numbers at its next Logon.
 
-    `next_in` is the number that this Logon should have, or 0 if that is unknown. `rise` is 0 unless `next_out` is a
-    guess. It is then what to add if the client does not accept that.
+    `next_out` is the MsgSeqNum that the client will expect in the reply. `next_in` is the MsgSeqNum that its Logon
+    should have, or 0 if unknown. If `next_out` is a guess, `rise` is the amount to add if the client refuses it.
+    Otherwise `rise` is 0.
     """
 
     next_out: int
@@ -74,7 +78,7 @@ def choose_reply_number(logon: Frame, earlier: Forecast | None) -> Forecast:
         return Forecast(1)
     if earlier is None or number < earlier.next_in:
         return Forecast(min(number * _GROWTH, number + _SMALL_GAP), rise=_SMALL_GAP)
-    if 0 < earlier.next_in < number:  # it has tried to connect meanwhile, or has used another sandbox
+    if 0 < earlier.next_in < number:  # the client has skipped numbers, perhaps in another sandbox
         return earlier._replace(rise=_SMALL_GAP)
     return earlier
 
@@ -93,13 +97,14 @@ class Attempt:
     logon: Frame
     refusal: Reason | None
     adopted: Forecast | None = None
-    """Set if this Logon has decided the session's numbers."""
+    """The numbers that were adopted because of this Logon, or None if it did not decide them."""
 
 
 class NextLogons:
-    """The numbers with which each session continues at its next Logon.
+    """Decides the sequence numbers with which each session continues at its next Logon.
 
-    `forecasts` outlasts the venue. It has the clients whose next Logon decides their numbers.
+    `forecasts` belongs to the process, and so survives a reset. It has an entry for each client whose next Logon counts
+    as a first Logon, at which the numbers are adopted.
     """
 
     def __init__(self, forecasts: dict[Identity, Forecast]) -> None:
@@ -109,14 +114,14 @@ class NextLogons:
         self._offered: dict[str, Attempt] = {}
         self._latest: dict[str, Attempt] = {}
         self._highest_out: dict[str, int] = {}
-        """By session, the highest next MsgSeqNum that it had when a test set its numbers."""
+        """By session, the highest outbound MsgSeqNum that it had reached before a test set its numbers."""
 
     def offer(self, session: str, attempt: Attempt) -> None:
         """Note a Logon that the gateway is about to get."""
         self._offered[session] = attempt
 
     def on_delayed(self, client: Identity, logon: Frame, current: Numbers) -> None:
-        """Note a Logon that may never get its reply. If it is a client's first, the client goes on expecting 1."""
+        """Note a delayed Logon, which may never get a reply. A new client then still expects 1 at its next Logon."""
         if read_number(logon) == 1 and (current.next_in or 1) == 1:
             self._store(client, Forecast(1))
 
@@ -136,7 +141,7 @@ class NextLogons:
                 adopted = choose_reply_number(attempt.logon, earlier)
                 implied = Numbers(read_number(attempt.logon) or None, adopted.next_out)
                 if previous is not None and previous.adopted is not None and self.is_in_doubt(attempt.client):
-                    owned.requeue_unacked()  # the client has dropped what followed the previous reply
+                    owned.requeue_unacked()  # the client refused the last reply, and so missed later reports
             if chosen is None:
                 attempt.adopted = adopted
             else:
@@ -180,7 +185,7 @@ class NextLogons:
             attempt.adopted = None
 
     def remember(self, client: Identity, session: str, numbers: Numbers) -> None:
-        """Have the next Logon of a client count as a first one, and continue from `numbers` if it can."""
+        """Treat a client's next Logon as a first Logon, with `numbers` as the forecast for it."""
         if client not in self._forecasts and numbers.next_out and numbers.next_in and numbers.next_in > 1:
             self._store(client, Forecast(max(numbers.next_out, self._highest_out.get(session, 0)), numbers.next_in))
 

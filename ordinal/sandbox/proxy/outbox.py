@@ -10,11 +10,11 @@ from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import parse_frame
 
 MAX_QUEUED_BYTES = 1024 * 1024
-"""Output that may wait for a client. The proxy then stops reading from the venue."""
+"""The most bytes queued for a client. Beyond that, the proxy stops reading from the venue."""
 
 
 class Delivery(NamedTuple):
-    """Messages for a client, and the time of the event loop before which it must not get them."""
+    """Messages for a client. They must not be sent before `due`, a time of the event loop's clock."""
 
     due: float
     frames: list[bytes]
@@ -26,7 +26,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self.next_out = 1
-        """The MsgSeqNum after the last one that the client gets. Queued messages count only after `drop_delayed`."""
+        """The MsgSeqNum after the last message sent. Messages that `drop_delayed` keeps in the queue count as sent."""
         self.first_lost_resend: int | None = None
         """The MsgSeqNum of the first resent message that `drop_delayed` has dropped."""
         self.omitted: set[int] = set()
@@ -50,7 +50,7 @@ class Outbox:
             self._changed.set()
 
     def close(self) -> None:
-        """Add no more messages."""
+        """Mark the end of the output. The messages already queued are still delivered."""
         self._is_closed = True
         self._changed.set()
 
@@ -60,7 +60,7 @@ class Outbox:
         self._changed.set()
 
     def drain_venue(self) -> None:
-        """Accept any amount of output until `drop_delayed`, so that a client that does not read holds up no reset."""
+        """Lift the size limit until `drop_delayed`, so that a client that does not read cannot block a reset."""
         self._is_draining = True
         self._changed.set()
 
@@ -95,7 +95,7 @@ class Outbox:
             self.put(delivery.frames, is_garbled=delivery.is_garbled)
         dropped = filter(None, (parse_frame(data) for delivery in waiting for data in delivery.frames))
         resent = (read_number(it) for it in dropped if it.find(Tag.POSS_DUP_FLAG) == b"Y")
-        # A higher number is that of a message that the client never gets, such as the copy from a `duplicate` fault.
+        # Ignore numbers from `next_out` on. The client never got their originals, as with a delayed `duplicate` fault.
         self.first_lost_resend = min((number for number in resent if number < self.next_out), default=None)
         self._changed.set()
 

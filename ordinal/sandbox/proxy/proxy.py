@@ -1,13 +1,15 @@
 """The proxy between a sandbox's clients and its gateway. It adapts their messages and injects faults (decision 132).
 
-Each client has a relay, with its own connection to the gateway. The gateway numbers the messages and serves resends.
+Each client connection has a `Relay`, with its own connection to the gateway. The gateway still numbers the messages and
+serves resends.
 
-- A message from the client is logged as it came. It then gets the venue's IDs, symbols and CompIDs.
-- A message from the venue gets what a step has set (`scripted`), and the client's names. It then meets the
-  session's faults, and waits in the outbox.
+- A message from the client is logged as it arrived. Its IDs, symbols and CompIDs are then translated for the venue.
+- A message from the venue first gets the changes that a step has made (see `scripted`), and is translated back for the
+  client. The session's faults are then applied, and it waits in the outbox.
 
-A reset that keeps the sessions replaces only the connections to the gateway. `Proxy.detach` stops each
-relay's input and then its output. `Proxy.resume` of the next venue logs on in the client's name, with its numbers.
+A reset that keeps the sessions replaces only the connections to the gateway. `Proxy.detach` stops each relay's input
+and then its output. The next venue's `Proxy.resume` logs on again on the client's behalf, with the same sequence
+numbers.
 """
 
 import asyncio
@@ -111,29 +113,29 @@ _BEGIN = b"8=FIX"
 _COMP_ID_BYTES = 256
 _READ_BYTES = 65_536
 _SERVED_ON_OTHER_PORTS = frozenset((*REQUEST_ID_TAGS, TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST))
-"""The requests of market data and drop copy sessions that a rule can take."""
+"""The requests that a rule can intercept on the market data and drop-copy ports."""
 _RECENT_REPORTS = 256
 _REPORT_WAIT_S = 2.0
-"""How long a fault waits for the report that precedes it, which a client that does not read can hold up."""
+"""The timeout for a fault's wait for the preceding report. A client that does not read can block that report."""
 _LOGOUT_WAIT_S = 2.0
 """How long a sandbox that stops waits for its clients to answer their Logouts."""
 _INPUT_WAIT_S, _OUTPUT_WAIT_S = 5.0, 1.0
 """How long a reset waits for the end of a client's burst, and then for the old venue's last messages."""
 _ANSWER_WAIT_S = 5.0
-"""How long the messages of one read wait for the answers to earlier ones, which a sequence gap can hold up."""
+"""The timeout for a message's wait for the answers to earlier messages. A sequence gap can block those answers."""
 _POLL_S, _DELAY_POLL_S = 0.002, 0.05
 log = logger()
 
 
 class Handover(NamedTuple):
-    """What a reset keeps: connections that are logged on, and those that have sent nothing yet."""
+    """The connections that a reset keeps: `relays` are logged on, and `silent` have sent nothing yet."""
 
     relays: "list[Relay]"
     silent: "list[Relay]"
 
 
 class Tokens(Protocol):
-    """The clients of the member API."""
+    """The part of the member API that the proxy uses to apply faults to its clients."""
 
     async def inject(self, token: str, step: Step) -> None:
         """Apply a fault step to a token's clients, once its earlier events have passed. Raises StepError."""
@@ -162,9 +164,9 @@ class Proxy:
         self.relays: dict[str, Relay] = {}
         """By session, the connection that is logged on."""
         self.recent_reports: dict[str, OrderedDict[Field, None]] = defaultdict(OrderedDict)
-        """By session, a field of each of the latest reports, on whichever connection they have come from the venue."""
+        """By session, the ExecID or ClOrdID field of the latest reports from the venue, across connections."""
         self.faults: dict[str, FaultScript] = {}
-        """By the name of a session, or of a token."""
+        """The pending faults, by the name of a session or of a token."""
         self.connections: set[Relay] = set()
         for port in gateway.ports.values():
             port.registry.application = NumberedApplication(port.registry.application, self.next_logons)
@@ -196,7 +198,7 @@ class Proxy:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def detach(self) -> Handover:
-        """Take the connections that are logged on from this venue, once it has read what their clients have sent."""
+        """Detach the connections that a reset keeps, after this venue has read what their clients have sent."""
         silent = [relay for relay in self.connections if relay.phase is Phase.SILENT]
         for relay in silent:
             await relay.hold_logon()
@@ -205,7 +207,8 @@ class Proxy:
                 while any(relay.phase is Phase.LOGGING_ON for relay in self.connections):  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
         relays = [*self.relays.values()]
-        # No connection ends before all are ready, or a drop copy would show another's cancel on disconnect.
+        # Stop all input before closing any gateway connection. Otherwise a drop copy would receive the reports of
+        # another session's cancel on disconnect.
         await asyncio.gather(*(relay.stop_input() for relay in relays))
         can_keep = await asyncio.gather(*(relay.stop_output() for relay in relays))
         kept = [relay for relay in compress(relays, can_keep) if not relay.task.done()]
@@ -213,7 +216,7 @@ class Proxy:
         return Handover(kept, silent)
 
     def remember_numbers(self) -> None:
-        """Note where each session stands, for its client's first Logon after a reset."""
+        """Remember each session's sequence numbers, for its client's first Logon after a reset."""
         for client, name in self.first_use.names.items():
             self.next_logons.remember(client, name, self.find_current_numbers(name))
 
@@ -256,7 +259,7 @@ class Proxy:
         self.add_event(name, f"sequence numbers set: {listed}")
 
     def has_unread_input(self) -> bool:
-        """Return whether the gateway has yet to read a message in the log, unless its client holds that up."""
+        """Return whether the gateway has yet to read a client's message. A session with paused input does not count."""
         sessions = self.gateway.ports["order_entry"].registry.sessions
         return any(
             owned.fix.next_in <= relay.client.last_seq_num and not owned.is_input_delayed
@@ -292,7 +295,7 @@ class Proxy:
         return self.first_use.dialect if context is None else context.entry.dialect
 
     def send_directly(self, record: SendMessage) -> bool:
-        """See Sessions. Such a session gets no reports from the matcher, so the gateway stores the message for it."""
+        """See Sessions. The matcher sends nothing to these sessions, so the message goes straight to the gateway."""
         context = self.find_session(session := record.session)
         if context is None or context.entry.purpose == "order_entry":
             return False
@@ -334,16 +337,16 @@ class Proxy:
 
 
 class Relay:
-    """One connection of a client, and the proxy's own connection to the gateway. A reset may replace the latter.
+    """Relays between one client connection and the proxy's own connection to the gateway.
 
-    `relay_state` explains the state of each.
+    A reset may replace the gateway connection. `relay_state` explains the states of both connections.
     """
 
     client: ClientSession
     identity: Identity
-    """These two are set once a Logon has named a session."""
+    """`client` and `identity` are set once a Logon has named a session."""
     _gateway: GatewayConnection
-    """The latest connection, once there has been one."""
+    """The latest connection to the gateway. It is unset until the first one is made."""
 
     def __init__(self, proxy: Proxy, client: socket.socket, purpose: Purpose) -> None:
         self.session = UNIDENTIFIED
@@ -364,14 +367,14 @@ class Relay:
         """Held while input is forwarded, and during a reset."""
         self._input = InputState.FORWARDING
         self._attempt: Attempt | None = None
-        """The client's Logon, once the gateway may have it."""
+        """The client's Logon, from the moment that it may be forwarded to the gateway."""
         self._answer = LogonAnswer()
         self._logged_ahead = 0
-        """How many messages are in the log already, because they have waited for a delayed reply to the Logon."""
+        """The number of messages that were logged during a delayed Logon, and so must not be logged when forwarded."""
         self._next_in = 1
         self._resend_from: int | None = None
         self._venue_resources = ExitStack()
-        """Closes the socket to the gateway, even if that has failed to connect."""
+        """Closes the socket to the gateway, even if the connection attempt has failed."""
         self.task = spawn(self._run(), log_failure)
         self.task.add_done_callback(self._on_done)
 
@@ -385,7 +388,7 @@ class Relay:
         with suppress(OSError):  # which includes a timeout
             self._socket.setblocking(False)  # noqa: FBT003
             inbound = self._read_frames(self._socket)
-            async with asyncio.timeout(LOGON_TIMEOUT_S):  # wait_for can swallow the cancellation of a reset
+            async with asyncio.timeout(LOGON_TIMEOUT_S):  # not wait_for, which can swallow a reset's cancel
                 first = await anext(inbound, None)
             async with self._forwarding:
                 self.phase = Phase.LOGGING_ON
@@ -421,9 +424,10 @@ class Relay:
         return True
 
     async def _delay_logon(self, pieces: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
-        """Wait before the gateway gets the Logon, and add further input to `pieces`. Return False if the client leaves.
+        """Hold back a Logon for its rule's delay. Return False if the client disconnects meanwhile.
 
-        No sequence number is used meanwhile, and a reset does not wait for the end of the delay.
+        Further input is appended to `pieces`. The delay uses no sequence number, and a reset does not wait for it to
+        end.
         """
         current = self._proxy.find_current_numbers(self.session)
         self._proxy.next_logons.on_delayed(self.identity, self.client.logon, current)
@@ -447,7 +451,9 @@ class Relay:
         if (kept := proxy.relays.get(self.session)) is not None and kept.client.is_unused:
             await kept.give_way()
             proxy.next_logons.remember(self.identity, self.session, proxy.find_current_numbers(self.session))
-        if reply.do == "logout":  # for most other codes, the gateway sends no Logout while a report is unacknowledged
+        # Use this code because the gateway always sends a Logout for it. For most other codes, it sends none while a
+        # report is unacknowledged.
+        if reply.do == "logout":
             refusal = _explain_logout(SessionRejectReason.INVALID_LOGON_OPTION, reply)
         self._attempt = Attempt(self.identity, logon, refusal)
         proxy.next_logons.offer(self.session, self._attempt)
@@ -512,7 +518,7 @@ class Relay:
                     yield frames
                 if not has_begun and not _BEGIN.startswith(buffer[: len(_BEGIN)]):
                     break  # another protocol, which never sends a CheckSum; the gateway rejects it, and logs why
-                await asyncio.sleep(0)  # a socket that always has data would otherwise keep the event loop
+                await asyncio.sleep(0)  # yield, or a socket that always has data would block the event loop
         if buffer:
             yield [bytes(buffer)]
 
@@ -533,7 +539,10 @@ class Relay:
             self._gateway.end_input()
 
     async def _forward_input(self, pieces: list[bytes]) -> None:
-        """Forward messages in one write, unless what the proxy does with one depends on the answer to another."""
+        """Forward messages in one write where possible.
+
+        The write is split where the proxy must first see an answer: after a Logon, and before a reused subscription ID.
+        """
         batch: list[tuple[bytes, Frame | None]] = []
         deadline = self._loop.time() + _ANSWER_WAIT_S
         for data in pieces:
@@ -580,7 +589,7 @@ class Relay:
             self._logged_ahead -= 1
         else:
             self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=frame is None)
-        if frame is None and self.session != UNIDENTIFIED:  # otherwise the disconnect gives the reason
+        if frame is None and self.session != UNIDENTIFIED:  # before a Logon, the disconnect event gives the reason
             self._proxy.add_event(self.session, f"garbled message ignored: {explain_garbled(data)}")
         if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
             self._remedies.add(remedy)
@@ -673,7 +682,7 @@ class Relay:
             self.outbox.close()
 
     def _adapt_for_client(self, frame: Frame) -> Frame | None:
-        """Return a message of the gateway as the client gets it, or None if it does not."""
+        """Adapt a message from the gateway for the client. Return None if the client must not get it."""
         if self.session == UNIDENTIFIED:
             return frame
         if frame.msg_type in (LOGON, LOGOUT):
@@ -762,7 +771,8 @@ class Relay:
     def disconnect(self) -> None:
         """Close the connection without a Logout, after the messages that have come from the venue so far."""
         self._is_disconnected = True
-        # The venue must see it first, or it would reject the client's next Logon as a second one.
+        # Close the gateway's side first. Otherwise the gateway could reject the client's next Logon, because the
+        # session would still be logged on.
         self._gateway.end_input()
 
     def on_renumbered(self, numbers: Numbers) -> None:
@@ -780,7 +790,8 @@ class Relay:
         with suppress(TimeoutError):
             async with asyncio.timeout(_INPUT_WAIT_S):
                 quiet_polls = 0
-                # Input that has just been read is in neither place, so one quiet poll is not enough.
+                # Require two quiet polls in a row. Input that was just read is no longer in the socket, but may not yet
+                # show in `_input`.
                 while quiet_polls < 2 and self._input is not InputState.ENDED and not self.task.done():
                     is_quiet = self._input is InputState.AWAITED and not _has_input(self._socket)
                     quiet_polls = quiet_polls + 1 if is_quiet else 0
@@ -788,7 +799,7 @@ class Relay:
         await self._forwarding.acquire()
 
     async def stop_output(self) -> bool:
-        """End the connection to the gateway, and note where the session stands. Delayed messages are dropped.
+        """End the connection to the gateway, and save the session's sequence numbers. Delayed messages are dropped.
 
         Return whether the client's connection can be kept for the next venue.
         """
@@ -821,7 +832,7 @@ class Relay:
         self.move_to(proxy)
 
     async def hold_logon(self) -> None:
-        """Leave the Logon of a client that has sent nothing yet for the venue that `move_to` will name."""
+        """Hold back the Logon of a client that has sent nothing yet, until `move_to` gives it the new venue."""
         await self._forwarding.acquire()
 
     def move_to(self, proxy: Proxy) -> None:
@@ -836,7 +847,8 @@ class Relay:
         repeats = await self._adapt_all(frames)
         if self.task.done() or self._is_disconnected:
             return False
-        # The gateway's Logon takes the last number that the client already has, and is not forwarded.
+        # The gateway's Logon reply is not forwarded. Give it the last MsgSeqNum that the client already has, so that
+        # the next message continues the client's sequence.
         self._proxy.next_logons.chosen[self.session] = Numbers(1, self.outbox.next_out - 1)
         self._attempt = Attempt(self.identity, self.client.logon, refusal=None)
         self._proxy.next_logons.offer(self.session, self._attempt)
@@ -857,7 +869,7 @@ class Relay:
         return False
 
     async def give_way(self) -> None:
-        """Leave the session to a new client. An earlier test has left this connection open."""
+        """Disconnect, so that a new client can have the session. This connection is left over from an earlier test."""
         self._proxy.add_event(self.session, "a new Logon replaces the connection, which is unused since the reset")
         self.outbox.drain_venue()
         self.disconnect()

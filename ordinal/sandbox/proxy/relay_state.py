@@ -1,10 +1,10 @@
 """The state of a relay, apart from its FIX session.
 
-A relay lasts as long as its client's connection. What a reset does with that connection depends on its `Phase`, and
-when it can do so depends on its `InputState`.
+A relay lasts as long as its client's connection. Its `Phase` decides whether a reset keeps that connection. Its
+`InputState` tells the reset when all input has been forwarded.
 
-A connection to the gateway lasts only as long as one run of the venue. Each has a new `GatewayConnection`, so a reset
-has nothing to clear.
+A relay's connection to the gateway lasts only for one run of the venue. Each connection gets a new `GatewayConnection`,
+so a reset has no fields to clear.
 """
 
 import asyncio
@@ -20,11 +20,11 @@ class Phase(Enum):
     """How far a client has come with its Logon."""
 
     SILENT = auto()
-    """It has sent no message yet. A reset passes the connection on to the next venue."""
+    """The client has sent nothing yet. A reset passes the connection on to the next venue."""
     WAITING = auto()
-    """A rule delays its Logon, or the member API has yet to send its own. A reset closes the connection."""
+    """A rule is delaying the Logon, or the member API has not sent its Logon yet. A reset closes the connection."""
     LOGGING_ON = auto()
-    """Its first message has come, and is not accepted yet. A reset waits for the outcome."""
+    """The client's first message has arrived, but is not accepted yet. A reset waits for the outcome."""
     LOGGED_ON = auto()
     """The gateway has accepted its Logon. A reset can keep the session."""
 
@@ -33,9 +33,9 @@ class InputState(Enum):
     """What a relay does with its client's input."""
 
     FORWARDING = auto()
-    """It has read messages, and is not ready for more."""
+    """The relay is forwarding messages, and is not reading more."""
     AWAITED = auto()
-    """It has forwarded all that it has read."""
+    """The relay has forwarded everything that it has read, and waits for more."""
     ENDED = auto()
     """The client sends no more."""
 
@@ -48,13 +48,13 @@ class GatewayConnection:
     own_address: str
     """The name of this end in the gateway's list of rejected Logons."""
     reading: asyncio.Task[None]
-    """Queues the gateway's messages for the client, until the connection ends."""
+    """The task that queues the gateway's messages for the client, until the connection ends."""
     is_logon_repeated: bool
-    """Whether the gateway has yet to accept a Logon in the client's name, whose reply the client must not get."""
+    """Whether the proxy's own Logon after a reset still awaits its reply. That reply must not reach the client."""
     is_logon_answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set by a Logon or a Logout from the gateway, and by the end of the connection."""
     is_suspended: bool = False
-    """Whether a reset is ending this connection. Its end must then not close the client's."""
+    """Whether a reset is ending this connection. The client's connection must then stay open."""
 
     async def wait_for_logon_answer(self, deadline: MonotonicSeconds | None) -> None:
         """Wait until the gateway has answered the latest Logon, the connection has ended or the deadline has passed."""

@@ -1,7 +1,8 @@
-"""Completes what the steps of a rule have sent, for the session that receives it. Sans-I/O.
+"""Turns the gateway's output for a scripted step into the message that the client gets. Sans-I/O.
 
-The gateway numbers, stores, resends and copies a ScriptedMessage like any report, but does not read it. It sends a
-private MsgType with the message in XmlData(213), and the proxy puts the message in its place.
+The gateway numbers, stores, resends and copies a ScriptedMessage like any report, but does not parse it. It sends a
+wrapper with a private MsgType, which has the real message in XmlData(213). This module unwraps that message, and
+applies any patch (see `patches`).
 """
 
 from collections.abc import Sequence
@@ -45,11 +46,14 @@ _FOREIGN_REASONS = {
     )
     for index, begin_string in enumerate((b"FIX.4.2", b"FIX.4.4", b"FIXT.1.1"))
 }
-"""By version, the reasons that only later ones have. A value that none has is a broker's own code, and stays."""
+"""By FIX version, the reason codes that exist only in later versions. They are replaced by the default reason.
+
+A code that no version has is a broker's own, and is sent unchanged.
+"""
 
 
 def complete_message(frame: Frame, dialect: str, is_copy: bool) -> Frame:
-    """Return a message of the gateway as its session, which has this `dialect`, must get it."""
+    """Unwrap and patch a message from the gateway, for a session with this `dialect`."""
     patch, foreign = frame.find(PATCH_TAG), _FOREIGN_REASONS.get(frame.begin_string, frozenset())
     if frame.msg_type in (VERBATIM_MESSAGE, TRANSLATED_MESSAGE):
         fields = _unpack(frame, split_fields(frame.find(Tag.XML_DATA)), dialect, is_copy)

@@ -1,7 +1,7 @@
 """TLS on a sandbox's FIX ports, with a generated certificate.
 
-The gateway's own TLS would hide the messages from the proxy. A port never accepts plain text as well, because a test
-would then pass with a client that does not encrypt.
+TLS ends here and not in the gateway, because the proxy must read the messages. A TLS port never accepts plain text as
+well, because a test would then pass with a client that does not encrypt.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from ordinal.errors import UsageError
 AUTHORITY_NAME = "authority.pem"
 _KEY_NAME = "authority.key"
 _HOSTS = ("localhost", "127.0.0.1", "::1", "sandbox")
-"""The last one is the name of the service in the compose file."""
+"""The host names in the certificate. `sandbox` is the name of the service in the Docker Compose file."""
 _READ_BYTES = 65_536
 _CLOSE_WAIT_S = 1.0
 
@@ -82,7 +82,7 @@ class TlsPorts:
 
 
 class _Connection:
-    """Both directions between a client's socket and a plain one."""
+    """Relays both directions between a client's TLS socket and a plain-text socket."""
 
     def __init__(self, context: ssl.SSLContext, client: socket.socket, plain: socket.socket) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -104,7 +104,7 @@ class _Connection:
                         await self._loop.sock_sendall(self._plain, text)
                     break  # the client has closed its side
                 await self._flush()
-                await asyncio.sleep(0)  # a socket that always has data would otherwise keep the event loop
+                await asyncio.sleep(0)  # yield, or a socket that always has data would block the event loop
         except ssl.SSLError as error:
             on_error(error)
         except OSError:
@@ -119,7 +119,7 @@ class _Connection:
                 self._tls.write(text)
                 await self._flush()
         with suppress(OSError):
-            self._tls.unwrap()  # raises, because it does not wait for the client's answer
+            self._tls.unwrap()  # sends close_notify, and raises because the client has not answered yet
         with suppress(OSError):
             await self._flush()
 

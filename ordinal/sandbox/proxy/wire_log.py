@@ -1,4 +1,4 @@
-"""The latest messages between a sandbox and its clients, as they were on the wire, and what happened in between."""
+"""The sandbox's message log: its latest FIX messages as they were on the wire, and events such as faults."""
 
 import itertools
 import re
@@ -29,7 +29,7 @@ _OTHER_NAMES = {msg_type: name for msg_type, _, name in (it.partition(":") for i
 _ESCAPED = re.compile(r"\\\\|((?:\\x[89a-f][0-9a-f])+)")
 _ENTRY_BYTES = 200
 _NUMBERS = itertools.count(1)
-"""Continues across resets, so that a client can keep following the log."""
+"""Numbers the log's entries. It continues across resets, so that a client can keep following the log."""
 
 
 class LoggedField(msgspec.Struct, frozen=True):
@@ -79,28 +79,29 @@ class WireLog:
         self.add(session, ChunkKind.EVENT, text.encode(errors="replace"))
 
     def select(self, after: int, session: str, search: str) -> list[MessageLogEntry]:
-        """Return the entries with a number above `after`, of one session and with a text, unless these are empty."""
+        """Return the entries with a number above `after`, filtered by `session` and `search` unless those are empty."""
         entries = [it for it in self._entries if it.connection > after and selects(session, it.gateway)]
         if not search:
             return entries
-        # A search also finds rejects by their RefSeqNum(45), which has a meaning only within a session.
+        # Search each session separately. A search also finds rejects by their RefSeqNum(45), which is unique only
+        # within a session.
         by_session = itertools.groupby(sorted(entries, key=attrgetter("gateway")), attrgetter("gateway"))
         found = (entry for _, own in by_session for entry in search_messages(own, search))
         return sorted(found, key=attrgetter("connection"))
 
 
 def selects(name: str, session: str) -> bool:
-    """Return whether a query's `name` selects a session. It may be empty, or the name of the session's token."""
+    """Return whether a query's `name` selects a session: it is empty, or names the session or its token."""
     return not name or name in (session, find_token_name(session))
 
 
 def _name_any_message(msg_type: bytes) -> str:
-    """Name a message, also if the venue lacks it, because a rule can still answer or send it."""
+    """Return the name of a MsgType, even one that the venue does not support. A rule can answer or send any type."""
     return name_message(msg_type, _OTHER_NAMES.get(msg_type.decode("latin-1"), "Message"))
 
 
 def present_entry(entry: MessageLogEntry) -> LoggedMessage:
-    """Convert an entry of a WireLog, which has its session as `gateway` and its number as `connection`."""
+    """Convert an entry for the API. A WireLog stores the session in `gateway`, and the number in `connection`."""
     line = format_entry(entry, is_raw=False, name=_name_any_message)
     values = entry_to_json(entry, _name_any_message) | {"time": time_text(entry.time), "line": line}
     shown = msgspec.convert(values | {"number": entry.connection, "session": entry.gateway}, LoggedMessage)

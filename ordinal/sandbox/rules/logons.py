@@ -7,7 +7,7 @@ from ordinal.sandbox.rules.rules import ACCEPT, Step
 
 
 class LogonAnswer(NamedTuple):
-    """After `delay_s`, a Logon gets its `reply`, which is an `accept` or a `logout`. The `later` steps then run."""
+    """The answer to a Logon: wait `delay_s`, run `reply` (an `accept` or a `logout`), then run the `later` steps."""
 
     delay_s: float = 0
     reply: Step = ACCEPT
@@ -15,7 +15,7 @@ class LogonAnswer(NamedTuple):
 
 
 def plan_logon(steps: Sequence[Step]) -> LogonAnswer:
-    """Return the answer of a rule. Unless a `logout` refuses the Logon, it is accepted before anything is sent."""
+    """Return a rule's answer to a Logon. The Logon is accepted unless a `logout` precedes any `accept` or `send`."""
     delay_s = 0.0
     for index, step in enumerate(steps):
         if step.do == "send":

@@ -1,7 +1,7 @@
 """A message from a client, as the rules see it. Sans-I/O.
 
 The gateway publishes each request as a HeldRequest, which the matcher ignores until a step releases it. If the gateway
-cannot read a message, the proxy sends it inside a status request.
+could not parse a message, the proxy wraps it in an OrderStatusRequest, so that it still reaches the rules.
 """
 
 from collections.abc import Sequence
@@ -51,7 +51,7 @@ from ordinal.sandbox.wire import (
 )
 
 MAX_LIST_BYTES = 1024 * 1024
-"""Maximum size of a list's orders together. Each of them has the fields that they share."""
+"""The maximum total size of the orders in a NewOrderList. The list's shared fields count once for each order."""
 _TOO_LONG = f"the message is longer than {MAX_REQUEST_BYTES} bytes"
 _SMALL_MESSAGE_BYTES = 2_048
 _VERSIONS = frozenset(version.begin_string.encode() for version in Version)
@@ -61,11 +61,11 @@ _KINDS_OF_RECORDS: dict[type, Kind] = {
     **dict.fromkeys((CancelOrder, InvalidCancel), "cancel"),
     **dict.fromkeys((ReplaceOrder, InvalidReplace, RefusedReplace), "replace"),
 }
-"""The kind of a request without its message."""
+"""The kind of a request by the type of its record, for when the original message is not available."""
 
 
 class Address(NamedTuple):
-    """Where a message goes. `route` has the header fields that return it to the sender of a request."""
+    """The recipient of a message. `route` has the header fields that route a reply back to a request's sender."""
 
     participant: str
     session: str
@@ -86,22 +86,22 @@ class Request:
     message: bytes
     kind: Kind = "other"
     is_unreadable: bool = False
-    """Whether the gateway could not read the message itself."""
+    """Whether the gateway has not parsed the message, because the proxy wrapped or intercepted it."""
     order_keys: tuple[str, ...] = ()
-    """The orders that it is about."""
+    """The keys of the orders that the request is about."""
     is_duplicate: bool = False
     """Whether its ClOrdID has been used."""
     exceeds_limits: bool = False
     """Whether its quantity is too large for the matcher."""
     problem: str = ""
-    """Why it is too large for the rules, if it is."""
+    """If the request is too large for the rules, the text of its reject."""
     steps: tuple[Step, ...] = ()
     """The steps of its rule, if that was selected before the request reached the driver's queue."""
     is_answered: bool = False
 
     @property
     def terms(self) -> Sequence[Field]:
-        """The fields of the original."""
+        """The fields of the original message, in order."""
         return parse_message(self.message)[0]
 
     @property
@@ -126,7 +126,7 @@ class Request:
 
     @property
     def version(self) -> bytes:
-        """BeginString(8), which a log of release 1.0 does not have."""
+        """BeginString(8). It defaults to FIX 4.4, because a log of release 1.0 does not have it."""
         version = self.fields.get(Tag.BEGIN_STRING, b"")
         return version if version in _VERSIONS else Version.FIX_4_4.encode()
 
@@ -139,7 +139,7 @@ class Request:
 
     @property
     def symbol(self) -> str:
-        """The symbol in its record, which is the venue's if the gateway has read the message."""
+        """The symbol in the record. It is the venue's symbol, unless the message `is_unreadable`."""
         subject = self.subject
         return subject.attributes.symbol if isinstance(subject, NewOrder) else getattr(subject, "symbol", None) or ""
 
@@ -157,12 +157,16 @@ class Request:
 
     @property
     def needs_answer(self) -> bool:
-        """Whether it still awaits its one answer. A message that only the rules know may have any number, or none."""
+        """Whether the request still needs an answer.
+
+        A message that is not about orders and that the gateway has not parsed never does. A rule may send it any number
+        of replies, or none.
+        """
         return not (self.is_answered or (self.is_unreadable and self.kind == "other"))
 
     @property
     def is_from_token(self) -> bool:
-        """Whether the member API has sent it. That API knows only the matcher's reports (decision 132)."""
+        """Whether the request came from the member API, which sees only the matcher's reports (decision 132)."""
         return find_token_name(self.session) is not None
 
     @property
@@ -172,7 +176,7 @@ class Request:
 
     @property
     def is_refused_replace(self) -> bool:
-        """Whether it is a replace that the gateway has rejected for load. It can still reduce or cancel its order."""
+        """Whether this is a replace that the gateway refused due to load. It can still reduce or cancel its order."""
         subject = self.subject
         return isinstance(subject, InvalidReplace) and REJECT_CATEGORIES[subject.reject_reason] is RejectCategory.LOAD
 
@@ -183,7 +187,7 @@ class Request:
         self.record = replace(self.record, request=subject) if isinstance(self.record, PossDupRequest) else subject
 
     def ask_for_status(self) -> None:
-        """Turn an order into a request for the status of the earlier one with its ClOrdID."""
+        """Turn a resent order into a status request for the original order with the same ClOrdID."""
         subject, self.kind = self.subject, "status"
         self.record = StatusRequest(
             sequence_index=subject.sequence_index,
@@ -198,7 +202,10 @@ class Request:
 
 
 def parse_message(message: bytes) -> tuple[Sequence[Field], Fields]:
-    """Return a message's fields, and the first value of each tag. To store them would take ten times the memory."""
+    """Return a message's fields, and the first value of each tag.
+
+    Requests keep only their bytes and use this cache, because parsed fields take ten times the memory.
+    """
     return _split_small(message) if len(message) <= _SMALL_MESSAGE_BYTES else _split_large(message)
 
 
@@ -213,7 +220,8 @@ _split_small, _split_large = lru_cache(maxsize=4_096)(_split), lru_cache(maxsize
 def read_request(position: int, stream: str, record: HeldRequest) -> Request:
     """Return the request of a record in an order stream."""
     _, participant, session = stream.split("/")
-    # What the proxy takes for garbled reaches the gateway as it is, so the message may be a client's own XmlData(213).
+    # The proxy forwards a message unchanged if it looks garbled. XmlData(213) may then be the client's own data, and
+    # not the original message that the proxy normally puts there.
     is_original = record.message.startswith(b"35=") and record.message.endswith(b"\x01")
     request = Request(position, participant, session, record.request, record.message if is_original else b"")
     request.kind = KINDS.get(request.msg_type) or _KINDS_OF_RECORDS.get(type(request.subject), "other")

@@ -118,7 +118,7 @@ _NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, 
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"
 PRINTABLE = r"[^\x00-\x1f\x7f]{0,512}"
-"""It allows 0x80 to 0x9F, because it also checks the bytes of UTF-8 text."""
+"""The pattern of printable text. It allows 0x80 to 0x9F, because it is also applied to the bytes of UTF-8 text."""
 Seconds = Annotated[str, matching(_NUMBER, f"seconds, 0 to {MAX_DELAY_S}, such as 0.5"), ACCEPTS_INTEGER]
 _Pattern = Annotated[str, Meta(max_length=256, description='text in quotes, in which * and ? are wildcards: "VOD*"')]
 _Condition = Annotated[
@@ -185,7 +185,7 @@ class Step(Table, frozen=True, kw_only=True):
             yield Problem("price", "missing; a correction needs a price, a quantity or both")
 
     def to_wire(self) -> "Step":
-        """Return a step that a user has written, with its texts as they are sent; see `to_wire_text`."""
+        """Return the step with its texts converted to the form in which they are sent; see `to_wire_text`."""
         text, message = (it and to_wire_text(it) for it in (self.text, self.message))
         tags = self.tags and {tag: to_wire_text(it) if isinstance(it, str) else it for tag, it in self.tags.items()}
         return msgspec.structs.replace(self, text=text, message=message, tags=tags)
@@ -276,9 +276,10 @@ class Rules:
             raise InvalidRulesError("\n".join(problems[:100]))
 
     def select_steps(self, fields: Fields) -> tuple[Step, ...]:
-        """Count a request, and return the steps of the first rule that applies to it, or else of the default rules.
+        """Return the steps of the first rule that applies to a request, or else those of the default rules.
 
-        For a message that is not about orders, `accept` stands for the default steps.
+        The request is counted for `nth`. For a message that is not about orders, an `accept` step expands to the
+        default steps.
         """
         steps = self.find_steps(fields, _ANY_TYPE)
         if steps and (fields[Tag.MSG_TYPE] in KINDS or all(step.do != "accept" for step in steps)):
@@ -288,7 +289,10 @@ class Rules:
         return tuple(step for part in expanded for step in part) or defaults
 
     def find_steps(self, fields: Fields, wildcard: bytes | None = None) -> tuple[Step, ...]:
-        """Count a request, and return the steps of the first rule that names its MsgType or `wildcard`, if any."""
+        """Count a request for `nth`, and return the steps of the first matching rule, if any.
+
+        A rule can match only if its `message` lists the request's MsgType or `wildcard`.
+        """
         selected: tuple[Step, ...] = ()
         msg_type = fields[Tag.MSG_TYPE]
         for index, (types, condition, steps) in enumerate(self._rules):
@@ -381,7 +385,7 @@ def _check_logon_step(step: Step, earlier: list[Step]) -> None:
 
 
 def _describe(text: str, rule: int, problem: Problem) -> str:
-    """Describe a problem of the rule with this number, or with 0 of the settings."""
+    """Describe a problem in the rule with the number `rule`. The number 0 stands for the settings."""
     key = f"rule[{rule}].{problem.key}" if rule else problem.key
     return (
         f"{key}: {problem.message}"
@@ -391,7 +395,7 @@ def _describe(text: str, rule: int, problem: Problem) -> str:
 
 
 def _find_line(text: str, rule: int, key: str) -> int:
-    """Return the line of a rule's key or step, or else that of the rule. tomllib keeps no positions."""
+    """Search the text for the line of a rule's key or step, or else of the rule. tomllib gives no line numbers."""
     # Comments and the contents of strings become spaces, so that the search finds only structure.
     code = re.sub(
         r"""#.*|(["'])(?:\1\1(?s:.*?)\1\1|(?:\\.|(?!\1).)*)\1""", lambda it: (it[1] or " ").ljust(len(it[0])), text

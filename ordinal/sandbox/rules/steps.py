@@ -31,7 +31,7 @@ class StepError(Exception):
 
 
 class OrderEndedError(StepError):
-    """A step needs an open order, but that has ended or never existed."""
+    """A step needs an open order, but the order has ended or never existed."""
 
 
 class NotLoggedOnError(StepError):

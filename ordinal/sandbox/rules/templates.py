@@ -26,13 +26,16 @@ from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import Frame, decode_text, split_fields
 
 LookUp = Callable[[bytes, Fields], bytes | None]
-"""Gives `order_id`, `bid`, `ask`, or a tag of the order's state, from the fields of the request or of an entry."""
+"""Resolves a placeholder that the request cannot: `order_id`, `bid`, `ask`, or a tag of the order's state.
+
+Its arguments are the placeholder's name, and the fields of the request or of the current group entry.
+"""
 _MILLISECONDS = len("YYYYMMDD-HH:MM:SS.sss")
 _MAX_DEPTH = 4
 _CLIENT_TYPES = (NEW_ORDER_SINGLE, NEW_ORDER_MULTILEG, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST)
 
 _LOGGED = re.compile(r"8=FIXT?\.\d\.\d(.{1,8}?)9=\d+\1(.*?)(?:\1(?:10=\d{3}\b.*)?)?$")
-"""A message in a line of a log. The groups are its separator, and its fields from MsgType(35) on."""
+"""Matches a message in a line of a FIX log. Group 1 is the separator, and group 2 the fields from MsgType(35) on."""
 _PLACEHOLDER = re.compile(
     rb"""\{(?: (?P<tag>[1-9]\d*) (?::(?P<default>[^{}]*))?
              | (?P<literal>\{[^{}]*\})
@@ -43,7 +46,7 @@ _PLACEHOLDER = re.compile(
     re.VERBOSE,
 )
 _BRACES = re.compile(rb"\{\{[^{}]*\}\}|\{ *\w[^{}]*\}")
-"""What is meant as a placeholder. Other braces, such as those of JSON, are text."""
+"""Matches text that looks like a placeholder, valid or not. Other braces, such as those of JSON, are plain text."""
 _DIRECTIVE = re.compile(rb"\{(each|group) ([1-9]\d{0,8})\}")
 _TAG = re.compile(rb"[1-9]\d{0,8}")
 _WRITTEN_BY_SANDBOX = frozenset(
@@ -76,17 +79,18 @@ class TemplateError(ValueError):
 
 
 class _Group(NamedTuple):
-    """A group of the request. `entry` has the parts to send for each of its entries; None copies it."""
+    """An `{each}` or `{group}` directive. `entry` has the parts to send per entry, or is None to copy the group."""
 
     count_tag: bytes
     entry: "list[Field | _Group] | None"
 
 
 class Template:
-    """Messages whose fields are separated by `|`, SOH or a line break, or a FIX log. Raises TemplateError.
+    """One or more messages to send, parsed from a template or from a pasted FIX log. Raises TemplateError.
 
-    Each MsgType(35) starts a message. Of a log with several messages, only those count that a broker sent to its
-    client, apart from session-level ones. `text` has one character for each byte; see `to_wire_text`.
+    A template separates its fields by `|`, SOH or a line break, and each MsgType(35) starts a message. From a log with
+    several messages, only the application messages and Rejects from the broker to its client are used. `text` has one
+    character for each byte; see `to_wire_text`.
     """
 
     def __init__(self, text: str) -> None:
@@ -157,7 +161,10 @@ def _split(text: str, separator: str) -> list[Field]:
 
 
 def _select_logged(messages: list[list[Field]]) -> list[list[Field]]:
-    """Return the application messages and Rejects to the client. It is whoever has sent an order or the first Logon."""
+    """Return the application messages and Rejects that a log shows being sent to the client.
+
+    The client is taken to be the sender of an order, or else of the first Logon.
+    """
     if len(messages) == 1:
         return messages
     frames = [Frame(b"", message) for message in messages if message]
