@@ -63,7 +63,7 @@ _LIQUIDITY = (
 )
 _ACCOUNT_ROLES = ("24", "38", "83")  # PartyRole(452): customer, position and clearing account
 _FORWARD_TYPES = ("FXFWD", "FXNDF", "FXSWAP", "FWD", "FORWARD")  # SecurityType(167)
-_DECIMAL_TAGS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER)  # 4500 equals 4500.0
+_DECIMAL_TAGS = (Tag.STRIKE_PRICE, Tag.CONTRACT_MULTIPLIER)  # compared as numbers, so that 4500 equals 4500.0
 _UNCONFIRMED_EXEC_TYPES = ("6", "8", "A", "E")
 """The ExecTypes of pending and rejected requests.
 

@@ -80,7 +80,7 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
     is_restarted: bool = False
     """Whether a report later than `accepted` has arrived. The totals then count only from `accepted` on."""
     cl_ord_id: str | None = None
-    """The latest ClOrdID(11) of an open order. If a replace assigns a new OrderID, its OrigClOrdID leads here."""
+    """The latest ClOrdID(11), while the order is open. A replace with a new OrderID finds the order by it."""
     totals_key: str | None = None
     """If a replace assigned this OrderID: the key of the original order's record, which keeps the totals for both."""
 

@@ -207,5 +207,5 @@ def _read_listings(file: Path) -> Iterator[Listing]:
     if not file.exists():
         return
     for line in file.read_bytes().splitlines():
-        with suppress(msgspec.DecodeError):  # the first line is empty, and a crash may have cut one short
+        with suppress(msgspec.DecodeError):  # skip the empty first line, and any line that a crash truncated
             yield msgspec.json.decode(line, type=Listing)

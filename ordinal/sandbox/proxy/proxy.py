@@ -259,7 +259,7 @@ class Proxy:
         self.add_event(name, f"sequence numbers set: {listed}")
 
     def has_unread_input(self) -> bool:
-        """Return whether the gateway has yet to read a client's message. A session with paused input does not count."""
+        """Return whether the gateway has yet to read a client's message, unless it is held back, as by a gap."""
         sessions = self.gateway.ports["order_entry"].registry.sessions
         return any(
             owned.fix.next_in <= relay.client.last_seq_num and not owned.is_input_delayed
