@@ -72,7 +72,7 @@ class LedgerMonitor:
             # Retry at the next check. If one failed read ended the backpressure, all waiting input would enter at once.
             return
         # Reads keep failing, or the ledger has stopped. Trading must go on, so stop waiting for the ledger. For
-        # example, during an upgrade a sequencer or NATS server of the old release may not permit this read.
+        # example, a NATS server whose config is from before release 1.5 does not permit this read.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
