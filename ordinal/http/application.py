@@ -30,11 +30,11 @@ from ordinal.http.wrong_tokens import WrongTokens, is_guessable
 log = logger()
 
 RouteCall = Callable[[Route, Any, Iterable[tuple[str, str]], bytes], Awaitable[bytes | CsvFile]]
-"""Has the arguments and the result of `Route.call`."""
+"""A function that runs a route's handler. It has the same signature as `Route.call`, which is the default."""
 Serve = Callable[[Route, web.Request], Awaitable[web.StreamResponse]]
-"""Answers a request for a route."""
+"""A function that answers one request for a route."""
 Identify = Callable[[web.Request], Token]
-"""Returns the token of a request, or raises ApiError."""
+"""A function that returns the token of a request, or raises ApiError."""
 
 _CHUNK_BYTES = 64 * 1024
 _WRONG_TOKENS = web.AppKey("wrong_tokens", WrongTokens)
@@ -46,7 +46,11 @@ _SAFE_MODE = (
 
 
 class Defences(NamedTuple):
-    """What protects a TCP port against other web sites, the guessing of tokens and, in safe mode, stolen tokens."""
+    """The protections of a TCP port.
+
+    `site` keeps other web sites out, and `wrong_tokens` slows down the guessing of tokens. While `is_in_safe_mode`
+    returns true, the routes that a stolen token could abuse are closed.
+    """
 
     site: Site
     wrong_tokens: WrongTokens
@@ -57,9 +61,9 @@ class Defences(NamedTuple):
 def create_application(
     openapi_path: str, build_document: Callable[[], object], timeout_ms: int, defences: Defences | None
 ) -> web.Application:
-    """Return an application with only its document.
+    """Return an application that serves only its OpenAPI document. The caller adds the other routes.
 
-    `timeout_ms` is the time that a client has to read an error. `defences` is None only for a Unix socket.
+    `timeout_ms` is the write timeout for error responses and the document. `defences` is None only for a Unix socket.
     """
     proxies = NO_PROXIES if defences is None else defences.proxies
     prefix = proxies.prefix
@@ -73,7 +77,9 @@ def create_application(
             note_failure(request, error)
             return error_response(error)
 
-        # The time that a line takes would reveal a right guess, so a short secret must pass `attempt_secret` first.
+        # Attribute the request to its token for the token trail, unless the secret is short enough to be guessed.
+        # Writing a log line takes measurable time, which would reveal a correct guess. So a short secret is noted only
+        # in `attempt_secret`, which limits the rate of guesses.
         if not is_guessable(secret := read_secret(request.headers.get("Authorization", ""))):
             note_secret(request, secret)
         try:
@@ -150,7 +156,7 @@ def _add_routes(application: web.Application, routes: Sequence[Route], serve: Se
 
 
 async def _defer_continue(_request: web.Request) -> None:
-    """Send no `100 Continue` yet. The reader of the body sends it, after the token and the size are checked."""
+    """Keep aiohttp from sending `100 Continue`. `read_body` sends it, once the token and the size are checked."""
 
 
 def list_parameters(request: web.Request) -> list[tuple[str, str]]:
@@ -186,7 +192,10 @@ def _check_size(size: int, max_bytes: int) -> None:
 
 
 def identify_unix_user(request: web.Request) -> Token:
-    """Return the identity of a Unix socket's client, whom the socket's file permissions make an administrator."""
+    """Return an administrator token for the client of a Unix socket, named after its Unix user.
+
+    No secret is needed, because the socket's file permissions decide who may connect.
+    """
     user = name_unix_user(find_peer_uid(request.get_extra_info("socket")))
     who = add_sudo_user(user, request.headers.get(SUDO_HEADER, ""))
     note_unix_user(request, who)
@@ -194,7 +203,7 @@ def identify_unix_user(request: web.Request) -> Token:
 
 
 def to_api_error(error: Exception, path: str) -> ApiError:
-    """Convert the exception that is being handled, and log it if it is unexpected."""
+    """Return an exception as an ApiError, and log it if it is unexpected. Call this inside the `except` block."""
     if isinstance(error, ApiError):
         return error
     log.exception("HTTP request failed", path=path)
@@ -202,7 +211,7 @@ def to_api_error(error: Exception, path: str) -> ApiError:
 
 
 async def send_result(request: web.Request, result: bytes | CsvFile, timeout_ms: int) -> web.StreamResponse:
-    """Send JSON, or send and close a file, like `send_response`."""
+    """Send a handler's result, which is JSON or a file, with `send_response`. A file is closed afterwards."""
     if isinstance(result, CsvFile):
         with result.file:
             stream = web.StreamResponse(headers={"Content-Type": "text/csv; charset=utf-8"})
@@ -210,7 +219,7 @@ async def send_result(request: web.Request, result: bytes | CsvFile, timeout_ms:
             return await send_response(request, stream, timeout_ms, chunks)
     response = web.Response(body=result, content_type="application/json")
     await send_response(request, response, timeout_ms)
-    response.body = None  # an idle connection keeps its last response
+    response.body = None  # free the memory, because aiohttp keeps the last response of an idle connection
     return response
 
 
@@ -233,13 +242,16 @@ async def send_response(
 
 @asynccontextmanager
 async def attempt_secret(request: web.Request, secret: str) -> AsyncIterator[None]:
-    """Admit the check of a client's secret. A wrong one is counted and limited, and a token's use is in the trail."""
+    """Wrap the code that checks a client's secret, so that wrong secrets are counted and rate-limited.
+
+    If the secret is that of a token, its use is logged in the token trail.
+    """
     wrong_tokens, resource = request.app.get(_WRONG_TOKENS), request.match_info.route.resource
-    if wrong_tokens is None or not secret:  # a Unix socket, or a request that guesses nothing
+    if wrong_tokens is None or not secret:  # a Unix socket, or a request without a secret
         yield
         return
     assert resource is not None
-    # The log gets the route's pattern, which has nothing that the client has chosen.
+    # Log the route's pattern instead of the actual path, so that a client cannot put its own text in the log.
     address, path = request.remote or "", resource.canonical
     async with wrong_tokens.attempt(secret, address, path, lambda: request.transport is not None):
         note_secret(request, secret)
@@ -259,7 +271,11 @@ def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
 
 
 def reauthorize(route: Route, request: web.Request, identify: Identify, admitted: Token) -> Token:
-    """Repeat `authorize` after a wait. A change also needs the role of `admitted`, on which its handler has relied."""
+    """Authorize a request again after it has waited, because its token may have been revoked or changed meanwhile.
+
+    `admitted` is the token as it was at the first check. The handler may have relied on that role, so any request other
+    than a GET must still have it.
+    """
     token = authorize(route, request, identify)
     if route.method != "GET":
         check_role(token, admitted.role)
@@ -267,7 +283,11 @@ def reauthorize(route: Route, request: web.Request, identify: Identify, admitted
 
 
 class TokenGuard:
-    """Checks a token's role, reads the body and calls the route. `create_context` gives the handler's context."""
+    """Serves the routes that need a token: it checks the token's role, reads the body and calls the handler.
+
+    It also limits the memory that one token's unfinished requests can take. `create_context` returns the first argument
+    of the handler.
+    """
 
     def __init__(
         self,
@@ -280,7 +300,7 @@ class TokenGuard:
         self._limits = limits
         self._read_bytes: Counter[str] = Counter()
         self._change_bytes: Counter[str] = Counter()
-        """By token: the size of the unfinished requests and responses, of reads and of all others."""
+        """The bytes of each token's unfinished requests and responses: for GETs, and for all other methods."""
 
     def add_routes(
         self, application: web.Application, routes: Sequence[Route], identify: Identify, allow_head: bool = True
@@ -294,7 +314,8 @@ class TokenGuard:
         async with attempt_secret(request, read_secret(request.headers.get("Authorization", ""))):
             token = authorize(route, request, identify)
         renew_connection(request, is_protected=True, token=token)
-        # A long list can take minutes on a slow link, and must not keep a cancel or a halt out meanwhile.
+        # Unfinished reads count only against further reads. A long list can take minutes on a slow link, and must not
+        # block a cancel or a halt meanwhile.
         is_read = route.method == "GET"
         counter = self._read_bytes if is_read else self._change_bytes
         buffered_bytes = self._change_bytes[token.name] + (self._read_bytes[token.name] if is_read else 0)
@@ -307,11 +328,12 @@ class TokenGuard:
         with _count_bytes(counter, token, size):
             body = await read_body(request, self._limits.body_bytes, self._limits.timeout_ms)
             note_body(request, body)
-            # A client can hold back the body until its token has been revoked.
+            # Authorize again, because the token may have been revoked while the client was sending the body.
             context = self._create_context(authorize(route, request, identify), request)
             result = await self._call(route, context, list_parameters(request), body)
-            note_success(request, result if isinstance(result, bytes) else b"")  # before the client can delay it
-            del body  # it is no longer counted
+            # Log the success before sending the response, which a slow client could delay.
+            note_success(request, result if isinstance(result, bytes) else b"")
+            del body  # free it now, because it stops counting against the token's limit
         with _count_bytes(counter, token, len(result) if isinstance(result, bytes) else result.size):
             return await send_result(request, result, self._limits.timeout_ms)
 

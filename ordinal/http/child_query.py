@@ -1,13 +1,19 @@
 """Runs queries of the log in child processes, because they would block the event loop for seconds (decision 176).
 
-A query is a module-level function and its argument. The child, `python -m` of this module, calls it with the parent's
-process config, and returns its result or its error. Both directions are pickles on private pipes.
+A query is a module-level function and its argument. The child, `python -m` of this module, calls the function with the
+parent's process config, and returns the result or the error. Queries and replies are pickled, and sent over private
+pipes.
 
-Starting an interpreter costs far more than most queries do, so a child stays for the next one. It needs no supervision,
-because it holds nothing that a new child could not read again. It is killed when its query is given up, when it has
-grown large, when it has been idle for a while, and when its runner is closed.
+Starting an interpreter costs far more than most queries do, so a child is reused for the next query. It needs no
+supervision, because it holds nothing that a new child could not read again. A child is killed when:
 
-Each kind of caller has a runner of its own, so that, for example, no command waits behind a member's statement.
+- its query times out or is cancelled,
+- it uses too much memory,
+- it has been idle for a while, or
+- its runner is closed.
+
+Each kind of caller has its own `QueryRunner`. For example, an operator's command never waits behind a member's
+statement.
 """
 
 import asyncio
@@ -36,28 +42,36 @@ from ordinal.api.errors import ApiError
 log = logger()
 
 QUERY_SLOTS = 2
-"""Children of one runner. A holder uses only one at a time, so it cannot make another wait by itself."""
+"""The default number of child processes of one runner.
+
+A token holder uses only one child at a time, so a single holder cannot make the others wait.
+"""
 QUERIES_PER_HOLDER = 8
-"""Running and waiting queries of one holder. A further one is rejected."""
+"""The most queries that one token holder may have running or waiting. A further query is rejected."""
 QUERY_IDLE_S = 120
-"""Time for which a child waits for another query."""
+"""The seconds after which an idle child is killed."""
 QUERY_KEPT_BYTES = 256 * 1024 * 1024
-"""A child that has more resident memory after a query is not kept."""
+"""The most resident memory that a child may have after a query. A larger child is killed instead of reused."""
 
 _REPLY_HEADER = struct.Struct("<QQ")
-"""The size of the reply, and the child's resident memory."""
+"""The header of a child's reply: the size of the reply and the child's resident memory, both in bytes."""
 _BACKGROUND_NICENESS = 10
-"""Gives a query about a tenth of a busy core. At the maximum of 19, it would time out on a busy machine."""
+"""The niceness of a background child, which then gets about a tenth of a busy core.
+
+At the maximum niceness of 19, queries would time out on a busy machine.
+"""
 
 _Query = TypeVar("_Query")
 _Result = TypeVar("_Result")
 
 
 class QueryRunner:
-    """A queue of queries, whose holders take turns, and the children that answer them.
+    """Runs queries in a small pool of child processes. Token holders take turns at the pool.
 
-    `remedy` ends the error of a query that exceeds `timeout_s`. With `is_background`, the children have a low priority.
-    Set it unless only the venue's staff can ask (decision 255).
+    `remedy` is the advice in the error message of a query that exceeds `timeout_s`.
+
+    With `is_background`, the children have a low CPU priority. Set it if anyone but the venue's staff can send queries
+    (decision 255).
     """
 
     def __init__(
@@ -77,7 +91,7 @@ class QueryRunner:
         self._per_holder = per_holder
         self._queue = FairQueue(slots)
         self._idle: dict[Process, asyncio.Task[None]] = {}
-        """The children without a query, each with the task that will end it. The one that was used last is last."""
+        """The idle children, least recently used first. Each has a task that kills it after QUERY_IDLE_S."""
 
     async def run(
         self,
@@ -86,9 +100,10 @@ class QueryRunner:
         query: _Query,
         since: MonotonicSeconds | None = None,
     ) -> _Result:
-        """Wait for a turn, and return `answer(config, query)`. Raises ApiError.
+        """Wait for a free child, and return its result of `answer(config, query)`. Raises ApiError.
 
-        The time limit includes the wait. It counts from `since`, if given, so that a request's queries can share it.
+        The timeout includes the wait. It counts from `since`, if given, so that all queries of one request can share a
+        deadline.
         """
         if self._queue.count(holder) >= self._per_holder:
             problem = f"{holder} has {self._per_holder} unfinished queries of the log"
@@ -108,7 +123,7 @@ class QueryRunner:
         return result
 
     async def close(self) -> None:
-        """End the idle children. Each of the others ends when its caller is cancelled."""
+        """Kill the idle children. A busy child is killed when the task that waits for it is cancelled."""
         while self._idle:
             child, ending = self._idle.popitem()
             ending.cancel()
@@ -128,7 +143,8 @@ class QueryRunner:
                 self._idle[child] = spawn(self._end_when_idle(child))
             return reply
         finally:
-            if child not in self._idle:  # also after a timeout, because its late reply would answer the next query
+            # Kill the child after a timeout too. Its late reply would be taken for the reply to the next query.
+            if child not in self._idle:
                 await _kill(child)
 
     async def _take_child(self) -> Process:
@@ -149,7 +165,7 @@ class QueryRunner:
     async def _end_when_idle(self, child: Process) -> None:
         try:
             await asyncio.sleep(QUERY_IDLE_S)
-        finally:  # also if the end of the event loop cancels this task
+        finally:  # also runs if this task is cancelled because the event loop is closing
             if self._idle.pop(child, None):
                 await _kill(child)
 
@@ -174,7 +190,7 @@ def _compute_reply(config: ProcessConfig, answer: Callable[[ProcessConfig, _Quer
 
 def _answer_queries() -> None:
     exit_with_supervisor()
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent ends it, also after a Ctrl-C in their terminal
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the parent too, which then kills this child
     set_up_logging("log-query", "error")
     config = load_process_config(Path(sys.argv[1]))
     replies, sys.stdout = sys.stdout.buffer, sys.stderr  # a `print` in a custom decoder must not become a reply

@@ -1,4 +1,9 @@
-"""The connections of an HTTP port: who pays for each (decision 172), and which is evicted first."""
+"""The connections of an HTTP port: who is charged for their CPU time, and which is evicted when the port is full.
+
+Clients share the event loop by the CPU time that they use (decision 172, `gateway/transport/turns.py`). A connection's
+time is charged to its address at first. For a request with a valid token, it is charged to the token's participant, or
+to the token itself if that has no participant.
+"""
 
 import asyncio
 import logging
@@ -32,14 +37,21 @@ _ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}
 _BEARER = re.compile(rb"\r\nauthorization: *bearer +([!-~]+)", re.IGNORECASE)
 _REQUEST_LINE = re.compile(rb"[A-Z]{3,7} /")
 _GRACE_S, _GRACES = 1, 30
-"""The timeout for a request is extended this often, by this much, while the server is late in reading it."""
+"""The length of one extension of the keep-alive timeout in seconds, and the most extensions for one request.
+
+The timeout is extended while a request has arrived, but the server has been too busy to read it.
+"""
 _TICK_S = 0.5
 _SILENT = logging.Logger("http", logging.CRITICAL)
-"""aiohttp logs malformed input with a traceback, so anyone could flood the log."""
-ws_logger.disabled = True  # likewise; it also quotes the subprotocols that a client offers, which can have a token
+"""A logger that discards everything. aiohttp logs a traceback for malformed input, which could flood the log."""
+# Silence aiohttp's WebSocket logger too. It quotes the subprotocols that a client offers, which can contain a token.
+ws_logger.disabled = True
 
 IsInvited = Callable[[bytes, str], bool]
-"""Given the start of a POST and its address, returns whether it has a secret that stands in for a token."""
+"""A function that says whether a POST has a secret that stands in for a token, such as the code for joining.
+
+Its arguments are the unparsed start of the request, and the client's address.
+"""
 IS_INVITED = web.AppKey[IsInvited]("is_invited")
 
 
@@ -53,8 +65,9 @@ def error_response(error: ApiError) -> web.Response:
 class HttpConnection(MeteredSocket):
     """An accepted socket, from before its TLS handshake until it is closed.
 
-    A trusted proxy sends the requests of many clients on one connection. That connection counts as a client's from the
-    request's headers to the end of the response, and otherwise as the proxy's.
+    A trusted proxy sends the requests of many clients on one connection. From a request's headers to the end of its
+    response, the connection is attributed to the client of that request. Between requests, it is attributed to the
+    proxy.
     """
 
     def __init__(
@@ -68,14 +81,14 @@ class HttpConnection(MeteredSocket):
         self.peer_address = address
         self.is_from_proxy = table.proxies.is_trusted(address)
         self.address = address
-        """That of the client."""
+        """The client's address. It differs from `peer_address` while a trusted proxy passes on a request."""
         self.holder: str | None = None
-        """The holder of the latest request's token."""
+        """The token holder of the latest request, or None if that request had no valid token."""
         self.table = table
         self.origin = table.find_origin(address)
-        """Pays for the connection until a request has a valid token."""
+        """The peer for the client's address. It is charged for the connection until a request has a valid token."""
         self.arrived_s = table.noticed_s
-        """The next request has arrived after this time, however long the server was too busy to read it."""
+        """The earliest time at which the next request can have arrived, even if the server is late in reading it."""
         self._has_read = False
         self._server = server
         super().__init__(accepted, self.origin, tls)
@@ -85,7 +98,8 @@ class HttpConnection(MeteredSocket):
         return _HttpProtocol(self._server, self)
 
     def buffer_updated(self, nbytes: int) -> None:
-        # The first input may have waited since the connection was accepted. Later input must not renew a queue.
+        # Advance `arrived_s` for new input, with two exceptions. The first input may have waited since the connection
+        # was accepted. And if pipelined requests are still queued, new input must not make them look younger.
         if self._has_read and isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
             self.arrived_s = self.table.noticed_s
         self._has_read = True
@@ -100,7 +114,11 @@ class HttpConnection(MeteredSocket):
         return not poll.poll(0)
 
     def on_crowded(self, waiting: bytes) -> bool:
-        """Let a request with a valid token, an invited one, or one for health pass a flood from its own address."""
+        """Let an important request overtake a flood from the same address, by charging it to another peer.
+
+        A request is important if it is a health check, has a valid token, or is invited (see `IsInvited`). `waiting` is
+        its unparsed input. Return True if more input is needed to decide.
+        """
         address, origin = self.address, self.origin
         is_between_requests = address == self.peer_address
         if self.is_from_proxy and is_between_requests and _REQUEST_LINE.match(waiting):
@@ -121,7 +139,10 @@ class HttpConnection(MeteredSocket):
         return False
 
     def renew(self, address: str, is_protected: bool, token: Token | None) -> None:
-        """Count the connection as the newest of a token's holder or else of an address, and have that pay for it."""
+        """Attribute the connection to a request's token or, without a token, to the client's address.
+
+        This decides who is charged for it. It also moves the connection to the end of the eviction order.
+        """
         if address != self.address:
             self.address, self.origin = address, self.table.find_origin(address)
         self.holder = None if token is None else name_holder(token)
@@ -129,7 +150,10 @@ class HttpConnection(MeteredSocket):
         self.charge_to(token)
 
     def charge_to(self, token: Token | None) -> None:
-        """Have a token's participant pay from now on, or else the token, or else the address."""
+        """Charge further CPU time to the token's participant, or to the token if it has no participant.
+
+        Without a token, and on a Unix socket, `origin` is charged.
+        """
         peer = self.origin
         if token is not None and self.table.port is not None:
             name = f"token {token.name}" if token.participant is None else f"participant {token.participant}"
@@ -152,7 +176,8 @@ class _HttpProtocol(web.RequestHandler):
             logger=_SILENT,
             access_log=_SILENT,
             keepalive_timeout=limits.timeout_ms / 1000,
-            tcp_keepalive=False,  # `bind_tcp` sets it: on macOS, setting it fails for a connection that has been reset
+            # `bind_tcp` sets this instead. On macOS, setting it on a connection that has been reset fails.
+            tcp_keepalive=False,
             lingering_time=limits.timeout_ms / 1000,
             max_headers=_HEADER_COUNT,
             max_field_size=limits.header_bytes,
@@ -179,29 +204,36 @@ class _HttpProtocol(web.RequestHandler):
         """Serve the connection's requests, and close it if aiohttp cannot build one."""
         try:
             await self.connection.share.meter(super().start())
-        except ValueError:  # such as an invalid IDNA host in the target; no timeout would end the connection
+        # For example, the URL has an invalid IDNA host. No timeout would ever close this connection.
+        except ValueError:
             self.force_close()
         except (AssertionError, TypeError):
-            # A connection can end while a step waits for its turn. aiohttp expects no such pause, and goes on to use
-            # the attributes that its `connection_lost` has set to None. No handler has seen the request by then.
+            # The connection can close while this task waits for a turn. aiohttp does not expect that pause, and goes on
+            # to use attributes that its `connection_lost` has set to None. The error is harmless, because no handler
+            # has seen the request yet.
             if self.connection.is_open:
                 raise
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: MonotonicSeconds | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Write a response that its handler has only returned."""
+        """Write the response that a handler has returned, and charge the CPU time to the connection."""
         self._graces = 0
         connection = self.connection
         result = await connection.share.meter(super().finish_response(request, resp, start_time))
-        if connection.is_from_proxy:  # or the next client's request would be read in this client's turn
+        # Attribute the connection to the proxy again. Otherwise this client would be charged for reading the next
+        # client's request.
+        if connection.is_from_proxy:
             connection.renew(connection.peer_address, is_protected=False, token=None)
         return result
 
     def handle_error(
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
-        """Replace the plain-text response to a request that cannot be parsed. The application handles the others."""
+        """Answer a request that cannot be parsed with a JSON error, instead of aiohttp's plain text.
+
+        The application's middleware handles all other errors.
+        """
         allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers of {self.max_field_size} bytes"
         response = error_response(ApiError("malformed_http", f"the request cannot be parsed; allowed: {allowed}"))
         response.force_close()
@@ -209,7 +241,10 @@ class _HttpProtocol(web.RequestHandler):
 
 
 class MeteredWebSocket(web.WebSocketResponse):
-    """The WebSocket of every API. Each message needs a turn, as a request does, however many one read has brought."""
+    """The WebSocket class of every API. Each received message waits for a turn, as an HTTP request does.
+
+    So a client cannot hold up the event loop by packing many messages into one read of the socket.
+    """
 
     is_delaying = False
     """Whether a message waits for its turn."""
@@ -221,11 +256,11 @@ class MeteredWebSocket(web.WebSocketResponse):
 
     @property
     def has_messages(self) -> bool:
-        """Whether messages have been read from the socket, but not received."""
+        """Whether aiohttp has read messages from the socket that `receive` has not returned yet."""
         return self._reader is not None and bool(self._reader._buffer)  # aiohttp has no public way to tell
 
     async def receive(self, timeout: float | None = None) -> Any:  # noqa: ASYNC109 - overrides aiohttp
-        """Return the next message, in a turn."""
+        """Wait for the next message and then for a turn, and return the message."""
         message = await super().receive(timeout)
         self.is_delaying = True
         await self._share.wait_for_turn()
@@ -234,11 +269,14 @@ class MeteredWebSocket(web.WebSocketResponse):
 
 
 class ConnectionTable:
-    """Makes room for every new connection, so that a health probe gets through even from an attacker's address.
+    """Tracks a port's open connections, and evicts one when a new connection exceeds a limit.
 
-    A connection is protected if its latest request had a valid token or opened a WebSocket, and otherwise anonymous.
-    Its age is the time since that request. Those with a token are grouped by its holder, so that one member cannot
-    evict the others behind the same address.
+    A new connection is never refused, so a health probe gets through even from an attacker's address.
+
+    A connection is *protected* if its latest request had a valid token or opened a WebSocket. Otherwise it is
+    *anonymous*. Connections of each kind are grouped by address, and the largest group loses the connection whose
+    latest request is oldest. Connections with a token are grouped by token holder instead, so that one member cannot
+    evict the other members behind the same address.
     """
 
     def __init__(
@@ -257,25 +295,38 @@ class ConnectionTable:
         self.port = port
         self.disconnects = disconnects
         self._lane = Lane(get_turns(), port)
-        """A Unix socket has its own too, because the monitor reads the ledger through one for all members."""
+        """The lane in which this port's anonymous clients take turns.
+
+        A Unix socket gets its own lane too, because the monitor sends the ledger queries of all members through one.
+        """
         self._anonymous: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
         self._protected: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
         self.noticed_s: MonotonicSeconds = time.monotonic()
         """The event loop has noticed all input and connections that arrived before this time."""
 
     async def keep_time(self) -> None:
-        """Advance `noticed_s` until cancelled. It lags by a tick, in which the loop can read what a pause has left."""
+        """Advance `noticed_s` until cancelled.
+
+        It stays one interval behind the clock. After a stall, the loop thus has time to read the input that has piled
+        up.
+        """
         while True:
             tick_s = time.monotonic()
             await asyncio.sleep(_TICK_S)
             self.noticed_s = tick_s
 
     def find_origin(self, address: str) -> Peer:
-        """Return the peer of an address. Only the venue's own user can connect to a Unix socket."""
+        """Return the peer to charge for an address.
+
+        All clients of a Unix socket are one peer, because only the venue's own user can connect to it.
+        """
         return self._lane.find_peer(address, site_of(address)) if address else self._lane.find_peer("Unix socket")
 
     def recognize(self, secret: str) -> Token | None:
-        """Return the token that should pay for a request. One that may be guessed must pass `WrongTokens` first."""
+        """Return the token to charge for a request with this secret, or None.
+
+        A short secret is not looked up. It could be a guess, so it must pass the rate limit of `WrongTokens` first.
+        """
         tokens = self._get_tokens()
         return None if not tokens or is_guessable(secret) else tokens.get(hash_token(secret))
 
@@ -296,13 +347,16 @@ class ConnectionTable:
         self._anonymous.add(connection, connection.address)
 
     def make_room(self, reason: str) -> None:
-        """Evict a connection, if there is one. Protected ones can keep three quarters of a port."""
+        """Evict one connection, if there is any.
+
+        An anonymous connection is chosen, unless more than three quarters of all connections are protected.
+        """
         candidates = self._protected if len(self._protected) > 3 * len(self._anonymous) else self._anonymous
         if candidates:
             self._evict(candidates, reason)
 
     def renew(self, connection: HttpConnection, is_protected: bool) -> None:
-        """Make a connection the newest of its token's holder or else of its address, unless it has been closed."""
+        """Move a connection to the end of the eviction order of its token holder or address, unless it has closed."""
         if self.discard(connection):
             kind = self._protected if is_protected else self._anonymous
             kind.add(connection, connection.holder or connection.address)
@@ -319,9 +373,10 @@ class ConnectionTable:
 
 
 def renew_connection(request: web.BaseRequest, is_protected: bool, token: Token | None = None) -> None:
-    """Record that a request has arrived on its connection, or that it protects the connection from anonymous ones.
+    """Attribute a request's connection to its client, and move it to the end of that client's eviction order.
 
-    `token` pays for the connection until its next request.
+    With `is_protected`, anonymous connections are evicted before it. If `token` is given, that token is charged for the
+    connection until the next request.
     """
     if isinstance(request.protocol, _HttpProtocol):
         request.protocol.connection.renew(request.remote or "", is_protected, token)
@@ -334,15 +389,15 @@ def get_connection(request: web.BaseRequest) -> HttpConnection:
 
 
 def name_client(request: web.BaseRequest) -> str:
-    """Return whose share of a public resource a request uses: that of its token's holder, or else of its address."""
+    """Return the name under which per-client limits count a request: its token holder, or else its address."""
     return get_connection(request).holder or request.remote or ""
 
 
 def gather_output(request: web.BaseRequest) -> None:
-    """Send all that is written to a request's connection until the loop's next iteration in one system call."""
+    """Buffer the connection's output until the loop's next iteration, and then send it in one system call."""
     get_connection(request).gather_output()
 
 
 def get_share(request: web.BaseRequest) -> Share:
-    """Return the share of a request's connection, for work that the request's own task does not do."""
+    """Return the connection's `Share`, with which other tasks can charge their CPU time to the request's client."""
     return get_connection(request).share

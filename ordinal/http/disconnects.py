@@ -14,7 +14,7 @@ log = logger()
 
 
 class Disconnect(Enum):
-    """A reason to close a connection. The name, in lower case, is the metric's label, and the value the log event."""
+    """A reason to close a connection. The lower-case name is the metric's label, and the value is the log event."""
 
     EVICTED = "HTTP connection evicted"
     WEBSOCKET_EVICTED = "WebSocket evicted"
@@ -25,7 +25,7 @@ class Disconnect(Enum):
 
 
 class LimitedLog:
-    """A warning that any peer can cause. The log has the first few, and then one every 10 s."""
+    """A rate-limited warning, for an event that any peer can cause. The first few are logged, then one every 10 s."""
 
     def __init__(self, event: str) -> None:
         self._event = event
@@ -40,7 +40,7 @@ class LimitedLog:
 
 
 class Disconnects:
-    """`counts` has every disconnect, by label. The log has the first few of each kind, and then one every 10 s."""
+    """Counts all disconnects by metric label, in `counts`. Each kind is also logged, with a rate limit."""
 
     def __init__(self) -> None:
         self.counts = {kind.name.lower(): 0 for kind in Disconnect}

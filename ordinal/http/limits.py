@@ -4,21 +4,28 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 HTTP_PROGRESS_BYTES = 8_192
-"""What a client must send of a body, or read of a response, in each timeout. A trickle would hold memory for days."""
+"""The bytes of a body that a client must send, or of a response that it must read, within each timeout period.
+
+Without this minimum, a client that trickles data could hold memory for days.
+"""
 
 
 class ListenerLimits(NamedTuple):
-    """The number of open connections, the time that a client may keep one waiting, and the size of one header."""
+    """The limits of one port: its open connections, the timeout for an idle client, and the size of one header."""
 
     connections: int
     timeout_ms: int
     header_bytes: int
     connections_key: str = "http_connections"
-    """The setting for `connections`, which the log names."""
+    """The config key that sets `connections`. The log names it when a connection is evicted."""
 
 
 class RequestLimits(NamedTuple):
-    """The size of one body, that of a token's unfinished requests and responses, and the time without progress."""
+    """The limits on requests with a token.
+
+    `body_bytes` limits one request body, and `token_bytes` all unfinished requests and responses of one token.
+    `timeout_ms` is how long a transfer may make no progress.
+    """
 
     body_bytes: int
     token_bytes: int
@@ -30,16 +37,19 @@ class HttpLimits:
     """The limits of the monitor's port: the memory and time that anonymous clients can take."""
 
     http_connections: int = 2_048
-    """Open connections, including WebSockets, of each port. One more evicts another."""
+    """The most open connections of each port, including WebSockets. A further connection evicts an existing one."""
     http_client_timeout_ms: int = 10_000
     """Time for a client to complete a TLS handshake, send its next headers, or transfer HTTP_PROGRESS_BYTES."""
     websocket_connections: int = 768
-    """Open WebSockets. A further one evicts one without a token or of a client that has more, or is rejected."""
+    """The most open market data WebSockets. A further one evicts another or is rejected (`public_api/places.py`)."""
     websocket_subscriptions: int = 50
-    """Subscriptions of one connection. A further one is rejected."""
+    """The most subscriptions of one WebSocket. A further one is rejected."""
     websocket_buffer_bytes: int = 1024 * 1024
-    """Unsent messages of one connection above which it must not lose ground for `http_client_timeout_ms`."""
+    """The bytes of unsent messages above which a WebSocket client counts as far behind.
+
+    It is disconnected if its backlog then fails to shrink for `http_client_timeout_ms`.
+    """
     console_queries: int = 2
-    """Order traces and replays that the console runs at once, each in its own process. Further ones wait."""
+    """The most console queries, such as order traces, that run at once. Each has its own process. Others wait."""
     console_query_timeout_ms: int = 30_000
-    """Time for such a query, including its wait."""
+    """The timeout for a console query, including its wait for a process."""

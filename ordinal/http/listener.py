@@ -1,6 +1,7 @@
 """Accepts a limited number of connections for an HTTP server.
 
-The event loop's own servers accept without a limit, and report a TLS connection only after its handshake.
+The event loop's own servers cannot do this. They accept without a limit, and report a TLS connection only after its
+handshake.
 """
 
 import asyncio
@@ -36,17 +37,21 @@ _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0
 _BACKLOG = 1024
 _BATCHES = 16
-"""One turn of the event loop accepts this fraction of the limit.
+"""The divisor of the connection limit that gives the size of a batch: the connections accepted in one loop iteration.
 
-That empties the backlog even if the loop is busy, and leaves each connection several turns before a flood can evict it.
+With a limit of 2,048, that is 128. This is enough to empty the listen backlog even if the loop is busy. It also gives
+each connection several iterations before a flood of new ones can evict it.
 """
 _BATCH_NS = 2_000_000
-"""A batch also ends after this much CPU time."""
+"""The CPU time after which a batch of accepts ends early."""
 
 PROXIES = web.AppKey("proxies", Proxies)
-"""Those in front of an application's port. Its handlers see the client's address, and paths without the prefix."""
+"""The key of the reverse proxies in front of an application's port.
+
+If it is set, handlers see the client's address instead of the proxy's, and paths without the public URL's prefix.
+"""
 IS_FORWARDED = web.RequestKey("is_forwarded", bool)
-"""Whether a request shows a sign of a proxy. It is absent if the port expects none."""
+"""The key that says whether a request seems to have come through a proxy. It is absent if the port expects no proxy."""
 
 log = logger()
 
@@ -73,9 +78,10 @@ def bind_unix(path: Path) -> socket.socket:
 
 
 class HttpListener:
-    """Serves an application on a listening socket. At a limit, a new connection evicts another one.
+    """Serves an application on a listening socket. At a limit, a new connection evicts an existing one.
 
-    `get_tokens` only decides who pays for a request. The application checks the tokens itself.
+    `get_tokens` is used only to decide who is charged for a request's CPU time. The application does the
+    authentication.
     """
 
     def __init__(
@@ -101,7 +107,7 @@ class HttpListener:
         self._keeping_time = spawn(self._table.keep_time())
 
     async def close(self) -> None:
-        """Stop accepting, and close each connection after a short time for its response."""
+        """Stop accepting, give the running requests a moment to finish, and close all connections."""
         self._accepting.cancel()
         self._keeping_time.cancel()
         await asyncio.wait([self._accepting, self._keeping_time])
@@ -110,7 +116,7 @@ class HttpListener:
         await self._runner.cleanup()
 
     async def replace_application(self, application: web.Application) -> Callable[[], Awaitable[None]]:
-        """Serve new connections with another application. Return the function that closes the earlier ones."""
+        """Serve new connections with another application. Return a function that closes the old connections."""
         earlier, runner = self._runner, web.AppRunner(application, shutdown_timeout=_SHUTDOWN_S)
         await self._set_up(runner)
         self._runner = runner
@@ -139,13 +145,17 @@ class HttpListener:
             except OSError as error:
                 self._table.make_room(reason_of(error))
                 await asyncio.sleep(_RETRY_S)
-            except Exception as error:  # admitting reads a peer's first bytes, which must not end the process
+            # `_admit` processes a peer's first bytes, and bad input must not end the process
+            except Exception as error:
                 log_failure(error)
                 await asyncio.sleep(_RETRY_S)
             await asyncio.sleep(0)
 
     def _create_request(self, create: Callable[..., web.BaseRequest], *arguments: Any) -> web.BaseRequest:
-        """Return a request as its client has made it. A middleware could not do this: it runs after the routing."""
+        """Create a request with the client's address and without the path prefix, as if there were no proxy.
+
+        A middleware could not do this, because it runs after the routing.
+        """
         request = create(*arguments)
         peer, url = get_connection(request).peer_address, request.rel_url
         for mistake in self._proxies.find_mistakes(peer, url.raw_path, request.headers):
@@ -156,11 +166,14 @@ class HttpListener:
         if (path := self._proxies.remove_prefix(url.raw_path)) != url.raw_path:
             request = request.clone(rel_url=url.with_path(path, encoded=True, keep_query=True))
         if (client := self._proxies.find_client(peer, request.headers.getall(FORWARDED_FOR, ()))) != peer:
-            request = request.clone(remote=client)  # last, because a further clone would have the proxy's address again
+            request = request.clone(remote=client)  # do this last: another `clone` would restore the proxy's address
         return request
 
     def _admit(self, accepted: socket.socket, peer: tuple[str, int] | str) -> None:
-        """Accepting needs no turn, because all addresses share the backlog. It does cost the peer its place."""
+        """Register and open an accepted connection, and charge the CPU time to its address.
+
+        This does not wait for a turn. All addresses share the listen backlog, so a wait would delay them all.
+        """
         cpu_began_ns = time.thread_time_ns()
         address = peer[0] if isinstance(peer, tuple) else ""  # the clients of a Unix socket have no address
         assert self._runner.server is not None
@@ -180,9 +193,10 @@ async def _handle_request(
         await share.wait_for_turn()
         token = table.recognize(read_secret(request.headers.get("Authorization", "")))
         renew_connection(request, is_protected=False, token=token)  # a proxy has several clients on a connection
-        if connection.is_from_proxy:  # the first turn was the proxy's
+        if connection.is_from_proxy:  # the first turn was charged to the proxy, so wait for one of the client's
             await share.wait_for_turn()
-        if request.transport is None and request.method in ("GET", "HEAD"):  # closed, so it has had no turn
+        # Skip a read whose client has gone. A closed connection waits for no turn, so its work would be unlimited.
+        if request.transport is None and request.method in ("GET", "HEAD"):
             return web.Response()
         return await handler(request)
 

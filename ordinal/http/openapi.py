@@ -26,7 +26,7 @@ def describe_codes(codes: Sequence[str]) -> dict[int, str]:
 
 
 class Audience(NamedTuple):
-    """Those for whom the operations whose paths begin with one of `prefixes` are meant. `name` is their tag."""
+    """A group of API users, such as members. The paths that begin with one of `prefixes` get the OpenAPI tag `name`."""
 
     name: str
     description: str
@@ -41,10 +41,10 @@ def build_openapi(
     statuses: dict[int, str],
     other_types: Mapping[str, object] = {},
 ) -> Json:
-    """Return the document. Each route belongs to the audience with the longest prefix of its path.
+    """Return the OpenAPI document. Each route is tagged with the audience that has the longest prefix of its path.
 
     `error` is the schema of an error response, and `statuses` has the description of each error status. `other_types`
-    are schemas to include by name, although no route has them.
+    are further schemas to include by name, although no route uses them.
     """
     types = [each for route in routes for each in (route.table or route.body, route.response) if each is not None]
     references, schemas = _describe_types([*types, error, *other_types.values()])
@@ -88,10 +88,10 @@ def refer_to_errors(statuses: Iterable[int]) -> Json:
 
 
 def _describe_types(types: Iterable[object]) -> tuple[dict[object, Json], Json]:
-    """Return the JSON Schema of each type, and the components to which those refer.
+    """Return the JSON Schema of each type, and the components to which these schemas refer.
 
-    Code generators need a short, unique name for each component. Of the classes that share a name, the first keeps it,
-    and the others are named after their packages.
+    Code generators need a short, unique name for each component. If several classes have the same name, the first keeps
+    it, and the others get the name of their package as a prefix.
     """
     listed = [each for each in types if each is not CsvFile]
     described, schemas = msgspec.json.schema_components(listed, ref_template=_REFERENCE)
@@ -137,6 +137,7 @@ def _describe_route(route: Route, references: Mapping[object, Json]) -> Json:
 def _describe_content(schema: object, references: Mapping[object, Json]) -> Json:
     if schema is CsvFile:
         return {"text/csv": {"schema": {"type": "string"}}}
-    if schema is bytes:  # it is text, but the server takes any type, and code generators do not support text/plain
+    # The body is really text, but code generators do not support text/plain. The server accepts any content type.
+    if schema is bytes:
         return {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
     return {"application/json": {"schema": references[schema]}}

@@ -1,14 +1,14 @@
-"""Recovers a request's client and path when it comes through a reverse proxy. Sans-I/O.
+"""Recovers a request's client address and path when it comes through a reverse proxy. Sans-I/O.
 
-A proxy connects from its own address, and appends the address of its peer to `X-Forwarded-For`. The client can put
-anything before that. The header is therefore read from the right, and an entry is believed only if the machine that
-wrote it is a trusted proxy. `Forwarded` and `X-Real-IP` are never read, because a proxy that does not set them passes
-the client's own on.
+A proxy connects from its own address, and appends the address of its peer to `X-Forwarded-For`. The client can forge
+the entries before that. The header is therefore read from the right, and an entry is believed only if a trusted proxy
+wrote it. `Forwarded` and `X-Real-IP` are never read, because a proxy that does not set them passes on the client's
+values.
 
 Some proxies remove the path prefix of the public URL, and others keep it. The port serves both forms.
 
-A wrong setup seldom fails at once: the pages load, but all clients share one address, or no price arrives. A request
-shows such a mistake, so `find_mistakes` names it for the log.
+A misconfigured proxy seldom fails outright: the pages load, but all clients share one address, or no prices arrive.
+Such mistakes can be recognized in a request, so `find_mistakes` reports them for the log.
 """
 
 import re
@@ -22,7 +22,7 @@ FORWARDED_FOR = "X-Forwarded-For"
 _WITH_PORT = re.compile(r"\[(.+)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
 _FORWARDED_FOR_LINE = re.compile(rb"\r\nx-forwarded-for:([^\r\n]*)", re.IGNORECASE)
 _MOST_PROXIES = 16
-"""Bounds the work for one header. No real chain is as long."""
+"""The most entries of `X-Forwarded-For` that are examined. No real chain of proxies is this long."""
 
 
 class Mistake(Enum):
@@ -54,7 +54,7 @@ class Proxies:
         self._url = urlsplit(public_url)
         self.public_url = public_url
         self.prefix = self._url.path
-        """Such as `/class`, or empty."""
+        """The path of the public URL, such as `/class`, or an empty string."""
         self.are_expected = bool(self._networks or public_url)
 
     def is_trusted(self, address: str) -> bool:
@@ -63,9 +63,9 @@ class Proxies:
         return parsed is not None and any(parsed in network for network in self._networks)
 
     def find_client(self, peer: str, forwarded_for: Iterable[str]) -> str:
-        """Return the address of a request's client, given that of its connection and each line of the header.
+        """Return the client's address, given the connection's address and the lines of `X-Forwarded-For`.
 
-        If a proxy has named no valid address, that proxy counts as the client.
+        If a trusted proxy has added no valid address, that proxy counts as the client.
         """
         client = peer
         for entry in reversed(",".join(forwarded_for).split(",")[-_MOST_PROXIES:]):
@@ -75,24 +75,24 @@ class Proxies:
         return client
 
     def peek_client(self, peer: str, waiting: bytes) -> str:
-        """Return the client of a request that is not parsed yet, or `peer` unless all its headers have arrived."""
+        """Return the client's address from an unparsed request. Return `peer` if the headers are still incomplete."""
         head, end, _ = waiting.partition(b"\r\n\r\n")
         lines = _FORWARDED_FOR_LINE.findall(head) if end else []
         return self.find_client(peer, (line.decode("latin-1") for line in lines))
 
     def remove_prefix(self, path: str) -> str:
-        """Return a request's path as the routes have it."""
+        """Return a request's path without the prefix of the public URL."""
         return path.removeprefix(self.prefix) if path.startswith(f"{self.prefix}/") else path
 
     def remove_prefix_from_request(self, waiting: bytes) -> bytes:
-        """Do the same for a request that is not parsed yet."""
+        """Return an unparsed request without the prefix of the public URL in its path."""
         method, _, rest = waiting.decode("latin-1").partition(" ")
         return f"{method} {self.remove_prefix(rest)}".encode("latin-1")
 
     def is_forwarded(self, path: str, headers: Mapping[str, str]) -> bool:
-        """Return whether a request shows a sign of a proxy. `path` is as it has arrived.
+        """Return whether a request seems to have come through a proxy. `path` still has any prefix.
 
-        Its peer is no such sign, because a proxy on this machine has the same address as a local program.
+        The peer's address is no evidence, because a proxy on this machine has the same address as a local program.
         """
         if FORWARDED_FOR in headers or self.remove_prefix(path) != path:
             return True
@@ -102,7 +102,7 @@ class Proxies:
         return bool(self.public_url) and (host == self._url.netloc or headers.get("Origin") == origin)
 
     def find_mistakes(self, peer: str, path: str, headers: Mapping[str, str]) -> Iterator[Mistake]:
-        """Yield what a request shows to be wrong with the proxy, or with the settings for it."""
+        """Yield the mistakes that a request reveals in the proxy's setup, or in the venue's settings for the proxy."""
         if FORWARDED_FOR in headers:
             if not self.is_trusted(peer):
                 yield Mistake.UNTRUSTED
@@ -116,7 +116,7 @@ NO_PROXIES = Proxies()
 
 
 def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
-    """Return an address without its port and its zone, and an IPv4 address as such even if it was mapped to IPv6."""
+    """Parse an IP address, or return None. Any port or zone is dropped, and an IPv4-mapped address becomes IPv4."""
     if match := _WITH_PORT.fullmatch(text):
         text = match[1] or match[2]
     try:

@@ -1,6 +1,7 @@
-"""Tells an application's trail of each request.
+"""Reports HTTP requests to the application's token trail (`trail.py`).
 
-Every request passes `note_secret` and, if it fails, `note_failure`, so a new route needs no code for the trail.
+The shared request handling calls `note_secret` and, after an error, `note_failure`. So a new route needs no code for
+the trail.
 """
 
 from aiohttp import web
@@ -11,13 +12,13 @@ from ordinal.http.tokens import hash_token
 from ordinal.http.trail import Action, Caller, Event, Trail
 
 TRAIL = web.AppKey("trail", Trail)
-"""Every application that accepts tokens or Unix users needs one."""
+"""The key of an application's token trail. Every application that accepts tokens or Unix users needs one."""
 _CALLER = web.RequestKey("caller", Caller)
 _BODY = web.RequestKey("body", bytes)
 
 
 def note_secret(request: web.Request, secret: str) -> None:
-    """Attribute a request to the token that has this secret, and log a new address or a token that is revoked."""
+    """Attribute a request to the token with this secret. Log it if the address is new or the token is revoked."""
     if not secret or (trail := request.app.get(TRAIL)) is None:
         return
     token_hash = hash_token(secret)
@@ -27,7 +28,8 @@ def note_secret(request: web.Request, secret: str) -> None:
     if (name := trail.find_name(token_hash) if token is None else token.name) is None:
         return
     connection = get_connection(request)
-    peer = request.remote or connection.peer_address  # aiohttp has none if the client has already reset the connection
+    # `request.remote` is None if the client has already reset the connection.
+    peer = request.remote or connection.peer_address
     proxy = None if peer == connection.peer_address else connection.peer_address
     caller = request[_CALLER] = Caller(
         who=f"token:{name}",
@@ -45,18 +47,18 @@ def note_secret(request: web.Request, secret: str) -> None:
 
 
 def note_unix_user(request: web.Request, who: str) -> None:
-    """Attribute a request on a Unix socket."""
+    """Attribute a request on a Unix socket to the user `who`."""
     request[_CALLER] = Caller(who)
 
 
 def note_body(request: web.Request, body: bytes) -> None:
-    """Keep a request's body for the line of its outcome."""
+    """Keep a request's body, so that the trail can summarize it when the request succeeds or fails."""
     request[_BODY] = body
 
 
 def note_success(request: web.Request, response: bytes) -> None:
     """Tell the trail that a request has succeeded."""
-    body = request.pop(_BODY, b"")  # an idle connection keeps its last request
+    body = request.pop(_BODY, b"")  # free the memory, because aiohttp keeps the last request of an idle connection
     if (caller := request.get(_CALLER)) is not None and TRAIL in request.app:
         request.app[TRAIL].add_success(caller, _describe(request, body), response)
 

@@ -39,9 +39,9 @@ class CsvFile(NamedTuple):
 
 
 def encode_slice(items: list[_Item]) -> list[_Item]:
-    """Return a stand-in for some items of a response's list, which has their JSON already.
+    """Encode some items of a response's list in advance. Return a list with one raw JSON element that replaces them.
 
-    A long list can so be encoded in slices, between which other tasks run.
+    A handler can thus encode a long list in slices, and let other tasks run in between.
     """
     return [cast(_Item, msgspec.Raw(msgspec.json.encode(items)[1:-1]))] if items else []
 
@@ -50,13 +50,13 @@ def encode_slice(items: list[_Item]) -> list[_Item]:
 class Route:
     """A method, a path and their handler.
 
-    `role` is what a TokenGuard requires, or ANYONE. It has no default, so that no route is public by omission. Tokens
-    that are limited to some accounts may use a route only if it is `scoped`, which means that its handler enforces the
-    limit. In the same way, the role onboarding may use only a route that has `for_onboarding`. `table` documents a body
-    that the handler validates itself.
-
-    In safe mode a TCP port serves only GET routes, unless `in_safe_mode` says otherwise. Set it only if a stolen token
-    could not use the route to trade, move money, lift a restriction or gain access.
+    - `role` is the token role that a TokenGuard requires, or ANYONE. It has no default, so that no route is public by
+      omission.
+    - `scoped` opens the route to tokens that are limited to some accounts. The handler must then enforce that limit.
+    - `for_onboarding` opens the route to the role onboarding. The handler must then restrict what that role can do.
+    - `table` is the schema that the OpenAPI document shows for a body that the handler validates itself.
+    - `in_safe_mode` says whether a TCP port serves the route in safe mode. By default it serves only GET routes. Set it
+      to true only if a stolen token could not use the route to trade, move money, lift a restriction or gain access.
     """
 
     method: str

@@ -12,13 +12,16 @@ from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 
 Remedies = Mapping[str, str]
-"""Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""
+"""Advice for common mistakes in requests. Each key is a regular expression that is searched for in msgspec's error.
+
+That error only says what is wrong and where, so the advice is appended to it.
+"""
 
 _Schema = TypeVar("_Schema")
 _MAX_REASON_LENGTH = 300
 _PATTERN_MISMATCH = re.compile(r"Expected `str` matching regex .*(?= - at `)")
 _find_decoder: Callable[[Any], msgspec.json.Decoder[Any]] = cache(msgspec.json.Decoder)
-"""msgspec would otherwise analyse a union again for each request."""
+"""Returns the cached decoder of a schema. Without the cache, msgspec would analyse a union again for each request."""
 
 
 def collect_parameters(parameters: Iterable[tuple[str, str]]) -> dict[str, str]:
@@ -49,9 +52,9 @@ def decode_body(body: bytes, schema: type[_Schema], remedies: Remedies) -> _Sche
 
 
 def explain_error(error: Exception, remedies: Remedies) -> str:
-    """Return the reason why input could not be decoded, and the first remedy that applies.
+    """Return the reason why input could not be decoded, followed by the first remedy that applies.
 
-    A remedy replaces the regular expression that msgspec quotes.
+    If there is a remedy, any regular expression that msgspec quotes is removed from the reason.
     """
     reason = reason_of(error)[:_MAX_REASON_LENGTH]
     for pattern, remedy in remedies.items():

@@ -19,7 +19,11 @@ class Search(Request, frozen=True, kw_only=True):
     limit: Annotated[int, Meta(ge=1, le=10**9, description="The largest number of items.")] = 10**9
 
     def select(self, items: Iterable[_Item], names: Callable[[_Item], tuple[str, ...]]) -> tuple[list[_Item], int]:
-        """Return the page, and the number of all matches. An item whose first name equals `search` comes first."""
+        """Return the requested page of the matching items, and the number of all matches.
+
+        `names` returns the texts of an item that are searched. If the first of them equals `search`, the item comes
+        first.
+        """
         if wanted := self.search.casefold():
             matches = [item for item in items if wanted in "\n".join(names(item)).casefold()]
             matches.sort(key=lambda item: names(item)[0] != self.search)

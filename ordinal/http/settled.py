@@ -1,4 +1,4 @@
-"""The parameter `settled`, with which a client keeps the contracts of past years out of a list."""
+"""The query parameter `settled`, which lets a client leave settled contracts out of a list."""
 
 from collections.abc import Set
 
@@ -7,7 +7,7 @@ from ordinal.api.public_messages import RECENT_SETTLEMENTS, Settled
 
 
 def select_omitted(venue: VenueState | None, settled: Settled) -> Set[str]:
-    """Return the symbols of the contracts that a list leaves out. A contract's asset has the same name."""
+    """Return the symbols of the settled contracts to leave out. They are also the names of the contracts' assets."""
     if venue is None or settled == "all":
         return frozenset()
     symbols = venue.list_settled()

@@ -1,7 +1,7 @@
 """Keeps other web sites from using a visitor's browser to reach an HTTP port (decision 170).
 
-The pages of listed origins may use an API (cross-origin resource sharing). Cookies are never allowed, so such a page
-gets private data only with a token of its own.
+Pages from the configured origins may use an API (CORS). Cookies are never allowed, so these pages get private data only
+if they have a token of their own.
 """
 
 import re
@@ -20,7 +20,10 @@ from ordinal.http.disconnects import LimitedLog
 from ordinal.http.request_notes import note_failure
 
 ANY_HOST = "*"
-"""Among the hosts of a port whose clients' names for it are unknown. A config cannot have this value."""
+"""An entry of `Site.hosts` that allows every Host header. A config cannot have this value.
+
+It is for a port that cannot know the names under which its clients reach it.
+"""
 
 _AUTHORITY = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9_.-]+))(?::[0-9]{1,5})?")
 _HEADERS = {
@@ -36,7 +39,10 @@ _PREFLIGHT_HEADERS = {
 
 
 class Site(NamedTuple):
-    """The names of a port and the origins of the pages that may use it, in lower case, and the remedies for others."""
+    """The host names and the web origins that a port allows, in lower case.
+
+    The remedies are the advice in the error for any other host or origin.
+    """
 
     hosts: Collection[str]
     origins: Collection[str] = ()
@@ -48,7 +54,7 @@ SITE = web.AppKey("site", Site)
 
 
 def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozenset[str]:
-    """Return the names of a port: those of its config, and those for which it has a certificate. Raises OSError."""
+    """Return a port's allowed host names: the configured ones, and those in its TLS certificate. Raises OSError."""
     names = list(configured)
     if tls is not None:
         names += list_certificate_names(tls)
@@ -58,12 +64,13 @@ def list_hosts(configured: Iterable[str], tls: TlsEntry | None = None) -> frozen
 def protect_site(application: web.Application, site: Site) -> None:
     """Check the Host and the Origin of every request, answer preflight requests, and add the security headers."""
     application[SITE] = site
-    refusals = LimitedLog("Host or Origin refused")  # a browser whose scripts are refused shows only an empty page
+    # Log refusals, because the browser shows only an empty page when its scripts are refused.
+    refusals = LimitedLog("Host or Origin refused")
 
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
-            # Scrapers and probes use names that the operator cannot list in advance.
+            # Metrics and health are exempt, because scrapers and probes use names that cannot be listed in advance.
             if request.path != "/metrics" and not request.path.startswith("/health/"):
                 check_site(application[SITE], request.headers)
             if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
@@ -93,7 +100,7 @@ def protect_site(application: web.Application, site: Site) -> None:
 def check_site(site: Site, headers: Mapping[str, str]) -> None:
     """Raise ApiError if a request names a host, or comes from a web page, that is not allowed."""
     host = parse_host(headers)
-    wildcard = f"*.{host.partition('.')[2]}"  # as a certificate may have it
+    wildcard = f"*.{host.partition('.')[2]}"  # a certificate may have a wildcard name
     is_named = any(name in site.hosts for name in (host, wildcard, ANY_HOST))
     # DNS rebinding needs a name, so every IP address is allowed.
     if not (is_named or host == "localhost" or _is_address(host)):
@@ -104,13 +111,16 @@ def check_site(site: Site, headers: Mapping[str, str]) -> None:
 
 
 def check_fetch_site(headers: Mapping[str, str]) -> None:
-    """Raise ApiError if another site requests a private route as an image, a script or a link, which has no Origin."""
+    """Raise ApiError if another site embeds or links to a private route.
+
+    A browser sends no Origin for an image, a script or a link, so `check_site` cannot catch these requests.
+    """
     if headers.get("Sec-Fetch-Site") in ("cross-site", "same-site") and not is_cross_origin(headers):
         raise ApiError("forbidden_origin", "another site may not embed or link to private data; request it directly")
 
 
 def is_cross_origin(headers: Mapping[str, str]) -> bool:
-    """Return whether a request has the Origin of a page that this port has not served."""
+    """Return whether a request's Origin differs from its Host, which means that it comes from another site's page."""
     authority, origin = headers.get("Host", "").lower(), headers.get("Origin")
     return origin is not None and origin.lower() not in (f"http://{authority}", f"https://{authority}")
 

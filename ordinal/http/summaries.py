@@ -24,7 +24,7 @@ _SHOWN_KEYS = frozenset(
         *("dry_run", "changes"),
     )
 )
-"""No other key is logged, so that a password, a code or free text in a new field stays out by default."""
+"""The JSON keys whose values are logged. This is an allowlist, so a secret in a new field stays out by default."""
 
 _GENERATED_TOKEN = re.compile(r"ordinal_[A-Za-z0-9_-]{30,}")
 _WORD = re.compile(r"[A-Za-z0-9_.:@/-]+")
@@ -33,7 +33,10 @@ IsSecret = Callable[[str], bool]
 
 
 def summarize_path(path: str, is_secret: IsSecret) -> str:
-    """Return the start of a path. Someone who revokes a token in a hurry may give its secret in place of its name."""
+    """Return a path for the log, shortened and with any secret hidden.
+
+    Someone who revokes a token in a hurry may put its secret in the path, instead of its name.
+    """
     segments = path.split("/", maxsplit=16)
     return _shorten("/".join(_hide_secrets(each, is_secret) for each in segments), _TEXT_CHARACTERS)
 
@@ -41,7 +44,7 @@ def summarize_path(path: str, is_secret: IsSecret) -> str:
 def summarize_json(body: bytes, is_secret: IsSecret) -> str:
     """Return the values that show what a body means, such as `type=deposit account=ACME amount=10 asset=USD`."""
     try:
-        # Measured without its white space, with which a client could otherwise hide any request.
+        # Measure the body without its white space. Otherwise a client could pad a request to keep it out of the log.
         if len(body) > TRAIL_BODY_BYTES and len(msgspec.json.format(body, indent=-1)) > TRAIL_BODY_BYTES:
             return f"bytes={len(body)}"
         document = msgspec.json.decode(body)
@@ -50,7 +53,7 @@ def summarize_json(body: bytes, is_secret: IsSecret) -> str:
     summary = f"items={len(document)}" if isinstance(document, list) and len(document) > 1 else ""
     for key, value in _list_values("", document, _DEPTH):
         text = _shorten(_hide_secrets(str(value), is_secret), _TEXT_CHARACTERS)
-        # With quotes, a client's text cannot pass for further values.
+        # Quote anything but a single word, so that a client's text cannot pass for further key=value pairs.
         summary += f" {key}={text if _WORD.fullmatch(text) else json.dumps(text)}"
         if len(summary) > _SUMMARY_CHARACTERS:
             break

@@ -18,7 +18,10 @@ DEMO_MEMBERS = ("acme", "bolt")
 """The published member tokens of the demo."""
 
 SUBPROTOCOL = "ordinal"
-"""What a client offers beside its token, so that the server has another subprotocol to select."""
+"""The WebSocket subprotocol that the server selects. A client offers it together with `bearer.SECRET`.
+
+The server must select one of the offered subprotocols, and should not echo the secret.
+"""
 _BEARER_SUBPROTOCOL = "bearer."
 
 Tokens = Mapping[str, Token]
@@ -31,7 +34,7 @@ def generate_token() -> str:
 
 
 def derive_token(seed: str) -> str:
-    """Return a token of the same form that follows from a secret text, and is as hard to guess as that."""
+    """Derive a token from `seed`. It looks like a generated token, and is as hard to guess as the seed."""
     digest = hashlib.sha256(f"ordinal token {seed}".encode()).digest()
     return f"ordinal_{base64.urlsafe_b64encode(digest).decode().rstrip('=')}"
 
@@ -64,7 +67,7 @@ def authenticate(tokens: Tokens | None, authorization: str) -> Token:
     if tokens is None:
         raise ApiError("not_ready", "the tokens have not been read from the log yet; retry, or see /health/ready")
     is_bearer = authorization.partition(" ")[0].lower() == "bearer"
-    # The duration of the lookup depends only on the hash, which reveals nothing about a token.
+    # No timing attack is possible: the lookup's duration depends only on the hash, which reveals nothing about a token.
     token = tokens.get(hash_token(read_secret(authorization))) if is_bearer else None
     if token is None:
         raise ApiError("unauthorized", "missing or unknown token; send the header `Authorization: Bearer TOKEN`")
@@ -72,7 +75,10 @@ def authenticate(tokens: Tokens | None, authorization: str) -> Token:
 
 
 def name_holder(token: Token) -> str:
-    """Return whose share of a resource a token uses. All tokens of one member have the same."""
+    """Return the name of the token holder, under which shared resources count a token.
+
+    All tokens of one member have the same holder.
+    """
     accounts = token.readable_accounts or ()
     return f"member {accounts[0]}" if len(accounts) == 1 else f"token {token.name}"
 

@@ -1,6 +1,9 @@
-"""Logs where each token is used, what it changes and what it is refused (decision 280).
+"""The token trail: logs where each token is used, what it changes and what it is refused (decision 280).
 
-`request_notes.py` connects it to HTTP. This module must not import aiohttp, because every command loads it.
+The lines are rate-limited for each token and kind of event. Events over the limit are counted, and the counts are
+logged instead.
+
+`request_notes.py` connects the trail to HTTP. This module must not import aiohttp, because every command loads it.
 """
 
 import asyncio
@@ -18,19 +21,22 @@ from ordinal.http.summaries import summarize_json, summarize_path
 from ordinal.http.tokens import Tokens, hash_token
 
 TRAIL_CHANGE_LINES = 200
-"""Changes of one token that are logged in a minute."""
+"""The limit on the lines per minute for the changes that one token makes."""
 TRAIL_OTHER_LINES = 20
-"""Lines of one token in a minute, for each of the other events."""
+"""The limit on the lines per minute for one token, for each kind of event other than a change."""
 TRAIL_SOURCES = 20
-"""Distinct combinations of an address, a route and an error that one token and event have counts for in a minute."""
+"""The most sources that are told apart in a minute, for one token and kind of event.
+
+A source is a combination of an address, a route and an error code. Beyond the limit, the address is ignored.
+"""
 TRAIL_ADDRESSES = 256
-"""Addresses of one token that are remembered. One that has been forgotten is logged as new again."""
+"""The most addresses that are remembered for one token. A forgotten address is logged as new again."""
 _MINUTE_S = 60
 _DAY_S = 24 * 60 * 60
 _COUNT_DELAY_S = 10
 _READS = ("GET", "HEAD", "OPTIONS")
 _REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
-"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
+"""The error codes that are logged as a refusal of the token. Other errors, such as a rejected order, are routine."""
 
 log = logger()
 
@@ -49,12 +55,12 @@ class Caller(NamedTuple):
     """Who has made a request, and from where. A Unix user has only `who`."""
 
     who: str
-    """As in the records of commands: `token:NAME` or `user:NAME`."""
+    """The caller's name, in the form that the records of operator commands use: `token:NAME` or `user:NAME`."""
     token_hash: str = ""
-    """Tells a token from an earlier one with its name. It is never logged."""
+    """The hash of the secret. It tells the token from an earlier one with the same name, and is never logged."""
     peer: str | None = None
     proxy: str | None = None
-    """The trusted proxy that has named `peer`."""
+    """The address of the trusted proxy that forwarded the request, if any. `peer` is then the client behind it."""
     port: int | None = None
     is_member: bool = False
     is_revoked: bool = False
@@ -64,7 +70,7 @@ class Action(NamedTuple):
     """What a request has asked for."""
 
     route: str
-    """The method and the pattern of the path. It has nothing that a client can vary, and is empty for no route."""
+    """The method and the path's pattern, or empty if no route matched. It contains no text that the client chose."""
     method: str
     path: str
     body: bytes = b""
@@ -78,14 +84,14 @@ class _Source(NamedTuple):
 
 @dataclass(slots=True)
 class _Minute:
-    """The lines of one token and event in the current minute."""
+    """The number of lines logged in the current minute for one token and kind of event, and their sources."""
 
     lines: int = 0
     sources: set[_Source] = field(default_factory=set)
 
 
 class Trail:
-    """The trail of one process. `get_names` returns the name of every token that there has been, by its hash."""
+    """The token trail of one process. `get_names` maps the hash of every token, even a revoked one, to its name."""
 
     def __init__(
         self,
@@ -99,7 +105,7 @@ class Trail:
         self._minute_began_s = self._day_began_s = clock()
         self._minutes: dict[tuple[str, Event], _Minute] = {}
         self._addresses: dict[str, dict[Caller, None]] = {}
-        """By the hash of a token: the places from which its use has been logged today, oldest first."""
+        """For each token hash, the callers (address, proxy and port) that have been logged today, oldest first."""
         self._omitted: Counter[tuple[str, Event, _Source]] = Counter()
         self._count_timer: asyncio.TimerHandle | None = None
 
@@ -113,10 +119,11 @@ class Trail:
 
     def add_use(self, caller: Caller, action: Action) -> None:
         """Log a valid token's use, unless that has been done today for this address and port."""
-        if (now := self._clock()) - self._day_began_s >= _DAY_S:  # the earlier lines may have been rotated away
+        # Log every address again each day, because log rotation may have removed the earlier lines.
+        if (now := self._clock()) - self._day_began_s >= _DAY_S:
             self._day_began_s, self._addresses = now, {}
         known = self._addresses.setdefault(caller.token_hash, {})
-        # An address whose line was omitted stays new, so that it is logged when the flood is over.
+        # Remember the address only if its line was written. If the rate limit dropped the line, a later use logs it.
         if caller not in known and self.add(Event.NEW_ADDRESS, caller, action):
             known[caller] = None
             if len(known) > TRAIL_ADDRESSES:
@@ -128,14 +135,17 @@ class Trail:
             self.add(Event.CHANGE, caller, action, response=response)
 
     def add_failure(self, caller: Caller, action: Action, code: str) -> None:
-        """Log a valid token's refusal, or a change that has failed. `code` is that of the request's error."""
+        """Log a failed request if it was a change, or if its valid token was refused. `code` is the error code."""
         if code in _REFUSALS and caller.token_hash:
             self.add(Event.REFUSAL, caller, action, code)
         elif _is_change(caller, action):
             self.add(Event.FAILED_CHANGE, caller, action, code)
 
     def add(self, event: Event, caller: Caller, action: Action, code: str | None = None, response: bytes = b"") -> bool:
-        """Log an event, or else count it. Return whether it was logged. `code` is that of the request's error."""
+        """Log an event, or only count it if it is over the rate limit. Return whether it was logged.
+
+        `code` is the error code of a failed request.
+        """
         if not self._admit(event, caller, _Source(caller.peer, action.route, code)):
             return False
         values = {
@@ -154,7 +164,7 @@ class Trail:
         return True
 
     def log_counts(self) -> None:
-        """Log how many lines have been omitted. A timer calls this, and so must a process before it stops."""
+        """Log how many lines the rate limit has dropped. A timer calls this, and so must a process before it stops."""
         if self._count_timer is not None:
             self._count_timer.cancel()
         omitted, self._omitted, self._count_timer = self._omitted, Counter(), None
@@ -163,15 +173,15 @@ class Trail:
             log.warning("lines omitted", who=who, of=event.value, count=count, **values)
 
     def _admit(self, event: Event, caller: Caller, source: _Source) -> bool:
-        """Return whether an event gets a line, and count it if not.
+        """Return whether the rate limit allows a line for this event, and count the event if not.
 
-        The first one from each source always does, so that a flood cannot hide a request of another kind.
+        The first event from each source in a minute is always logged, so that a flood cannot hide a different request.
         """
         if (now := self._clock()) - self._minute_began_s >= _MINUTE_S:
             self._minute_began_s, self._minutes = now, {}
         minute = self._minutes.setdefault((caller.token_hash or caller.who, event), _Minute())
         if source not in minute.sources and len(minute.sources) >= TRAIL_SOURCES:
-            source = source._replace(peer=None)  # a client can have any number of addresses, but not of routes
+            source = source._replace(peer=None)  # this bounds the sources: addresses are unlimited, but routes are not
         limit = TRAIL_CHANGE_LINES if event is Event.CHANGE else TRAIL_OTHER_LINES
         if minute.lines < limit or source not in minute.sources:
             minute.lines += 1
@@ -183,7 +193,10 @@ class Trail:
         return False
 
     def _is_secret(self, text: str) -> bool:
-        """Return whether a text is a token's secret. A demo's secret may be its name, which every line has anyway."""
+        """Return whether a text is a token's secret, and must be hidden.
+
+        A demo token's secret may equal its name. That is not hidden, because every line has the name anyway.
+        """
         return self.find_name(hash_token(text)) not in (None, text)
 
 

@@ -1,4 +1,13 @@
-"""Logs, counts and limits wrong tokens, without letting them lock out a valid one (decision 171)."""
+"""Slows down the guessing of tokens, without locking out valid tokens from the same address (decision 171).
+
+An address is *limited* once it has sent `failed_logons` wrong tokens within a short time. Two things then change:
+
+- The response to each wrong token is delayed.
+- Short tokens, which could be guessed, wait in a queue and are checked at a fixed rate. A short token that has already
+  been accepted from this address is exempt.
+
+Generated tokens are too long to guess, so they are always checked at once.
+"""
 
 import asyncio
 import time
@@ -16,20 +25,20 @@ from ordinal.http.disconnects import LimitedLog
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 
 WRONG_TOKEN_DELAY_MS = 1_000
-"""How long an address that has exceeded `failed_logons` waits for the response to a wrong token."""
+"""The delay of the response to a wrong token from a limited address."""
 SHORT_TOKEN_CHARACTERS = 32
-"""A token with fewer characters may be guessable. A generated one has 51."""
+"""The length below which a token counts as short, and thus as guessable. A generated token has 51 characters."""
 SHORT_TOKEN_CHECKS_PER_S = 10
-"""Short tokens that are checked in a second for an address that has exceeded `failed_logons`."""
+"""The number of short tokens that are checked per second for one limited address."""
 SHORT_TOKEN_QUEUE = 2_048
-"""Requests of all addresses that wait for such a check. A further one is rejected unchecked."""
+"""The most requests, of all addresses together, that may wait for the check of a short token. More are rejected."""
 _REMEMBERED = 4_096
 _NO_SESSION = ""
-"""A wrong token names no session, so all those of an address count together."""
+"""The session name that is passed to `FailedLogons`. It is constant, so an address's wrong tokens count together."""
 
 
 def is_guessable(secret: str) -> bool:
-    """Return whether checks of a secret have to be limited: it is short, and not one of the published ones."""
+    """Return whether a secret is short enough to be guessed. The demo's secrets are public, so they do not count."""
     return len(secret) < SHORT_TOKEN_CHARACTERS and secret not in (DEMO, *DEMO_MEMBERS)
 
 
@@ -41,17 +50,18 @@ class _Waiter(NamedTuple):
 
 
 class _CheckQueue:
-    """The requests of one address that wait for a check.
+    """The requests of one address that wait for the check of a short secret.
 
-    A turn goes to all requests with one secret: the one whose requests have together waited longest. A guesser gains
-    nothing by repeating a guess, whereas a class with one join code passes any number of single guesses.
+    One secret is checked at a time, and all requests with that secret are released together. The next secret is the one
+    whose requests have the longest total wait. So a class of students who all send one join code overtakes any number
+    of single guesses. A guesser could also repeat a guess, but would learn nothing more from it.
     """
 
     def __init__(self) -> None:
         self._waiters: list[_Waiter] = []
 
     async def wait(self, secret_hash: str, is_connected: Callable[[], bool]) -> bool:
-        """Return True at the secret's turn, or False once the client has left."""
+        """Wait until this secret may be checked, and return True. Return False if the client disconnects first."""
         if not self._waiters:
             self._schedule_turn()
         waiter = _Waiter(secret_hash, time.monotonic(), is_connected, asyncio.get_running_loop().create_future())
@@ -79,9 +89,9 @@ class _CheckQueue:
 
 
 class WrongTokens:
-    """Watches the secrets that one server's clients present. `count` is the number of wrong ones.
+    """Counts, logs and rate-limits the wrong secrets that the clients of one server send.
 
-    `kind` is what the log calls them.
+    `count` is their total number. `kind` is the word for a secret in the log, such as "token".
     """
 
     def __init__(self, max_failures: int, kind: str = "token") -> None:
@@ -91,7 +101,7 @@ class WrongTokens:
         self._queues: WeakValueDictionary[str | int, _CheckQueue] = WeakValueDictionary()
         self._waiting = 0
         self._verified: dict[tuple[str | int, str], None] = {}
-        """The addresses that have presented a valid short token, each with its hash, least recent first."""
+        """The pairs of an address and the hash of a short secret that was accepted from it, least recent first."""
         self._wrong_log = LimitedLog(f"wrong {kind}")
         self._limit_log = LimitedLog(f"too many wrong {kind}s")
 
@@ -99,7 +109,10 @@ class WrongTokens:
     async def attempt(
         self, secret: str, address: str, path: str, is_connected: Callable[[], bool]
     ) -> AsyncIterator[None]:
-        """Admit a block that checks `secret` before it awaits anything, and raises `unauthorized` if it is wrong."""
+        """Wrap the block that checks `secret`. If the address is limited, first wait until the check is allowed.
+
+        The block must check the secret before it awaits anything, and raise `unauthorized` if the secret is wrong.
+        """
         key = None
         if is_guessable(secret):
             key = site_of(address), hash_token(secret)
@@ -115,17 +128,17 @@ class WrongTokens:
             if not was_limited:
                 raise
             await asyncio.sleep(WRONG_TOKEN_DELAY_MS / 1000)
-            # Not `overloaded`: clients retry that, and would keep their own address at the limit.
+            # Do not answer `overloaded`. Clients retry after that error, and would keep their own address limited.
             raise ApiError("unauthorized", f"{error.message}; {self._describe_limit()}") from None
         if key is not None:
             self._remember(key)
 
     def is_verified(self, secret: str, address: str) -> bool:
-        """Return whether a short secret has been accepted from an address, so that its checks need no turn."""
+        """Return whether a short secret has been accepted from an address before, and so is exempt from the queue."""
         return (site_of(address), hash_token(secret)) in self._verified
 
     def vouch(self, secret: str, address: str) -> None:
-        """Treat a valid secret as accepted from an address, so that its first user there waits behind no guesses."""
+        """Exempt a valid secret from an address's queue in advance, so that even its first use does not wait."""
         self._remember((site_of(address), hash_token(secret)))
 
     def _is_limited(self, address: str) -> bool:
@@ -135,7 +148,10 @@ class WrongTokens:
         return f"this address has sent {self._max_failures} wrong tokens within {FAILED_LOGONS_S} s (failed_logons)"
 
     async def _wait_for_check(self, site: str | int, secret_hash: str, is_connected: Callable[[], bool]) -> None:
-        """Wait for a turn. If only wrong tokens were delayed, a guesser would learn the result without waiting."""
+        """Wait until a short secret may be checked. Raise ApiError if the queue is full or the client has gone.
+
+        Correct secrets must wait too. Otherwise a guesser would know that a guess is wrong as soon as it is delayed.
+        """
         if self._waiting < SHORT_TOKEN_QUEUE:
             self._waiting += 1
             try:

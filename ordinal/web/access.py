@@ -20,12 +20,17 @@ def identify_viewer(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping
 
 
 def is_local_demo(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[str, str], peer: str) -> bool:
-    """Return whether private data needs no token. Everyone knows the demo's, so asking for it protects nothing."""
-    if hash_token(DEMO) not in (tokens or ()):  # loopback alone proves nothing: members may come through a tunnel
+    """Return whether a request may read private data without a token, because it is a local request to the demo.
+
+    The demo's token is public, so asking for it would protect nothing.
+    """
+    # Only the demo qualifies. In a real venue, members may reach a loopback address through a tunnel.
+    if hash_token(DEMO) not in (tokens or ()):
         return False
-    if is_cross_origin(headers):  # a browser on this machine can show the page of any allowed origin
+    if is_cross_origin(headers):  # another site's page must not get the data just because the browser is local
         return False
-    # Behind a proxy on the same machine, every peer is a loopback address, and the proxy need not add a header.
+    # Refuse if the config suggests that the port is published. Behind a proxy on this machine, every client has a
+    # loopback address, and the proxy may add no header that reveals it.
     is_published = entry.http_hosts or entry.public_url or entry.trusted_proxies or not is_loopback(entry.host)
     is_proxied = any(name in headers for name in _PROXY_HEADERS)
     return not is_published and not is_proxied and is_loopback(parse_host(headers)) and is_loopback(peer)

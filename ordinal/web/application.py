@@ -34,7 +34,10 @@ _CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascr
 
 
 def build_application(monitor: Monitor, api: PublicApi, documented: tuple[Route, ...] = ()) -> web.Application:
-    """Build the application. Its OpenAPI document also has the routes `documented`, which the caller adds."""
+    """Build the application of the monitor's own port.
+
+    `documented` are further routes for its OpenAPI document. The caller must add them to the application.
+    """
     application = _create_application(monitor, partial(build_document, documented), is_public=False)
     application.add_routes(
         [
@@ -61,9 +64,11 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_
     assert entry is not None
     url = urlsplit(entry.public_url)
     hosts = list_hosts(filter(None, (entry.host, entry.public_host, url.hostname, *entry.http_hosts)), entry.tls)
-    # If a proxy replaces Host, the venue's own pages seem to be those of another origin.
+    # Allow the origin of the public URL. If a proxy rewrites the Host header, requests from the venue's own pages look
+    # cross-origin.
     origins = (*entry.cors_origins, f"{url.scheme}://{url.netloc}") if entry.public_url else entry.cors_origins
-    # The public URL need not lead to the operator's routes, but each port serves its own under the prefix.
+    # The public URL may not reach the operator's port, so the OpenAPI document of that port gives only the path prefix
+    # as its server.
     server_url = entry.public_url if is_public else url.path
     servers = {"servers": [{"url": server_url}]} if server_url else {}
     proxies = Proxies(entry.trusted_proxies, entry.public_url)
@@ -78,7 +83,10 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_
 
 
 def _create_proxy_guard(entry: MonitorEntry) -> Middleware:
-    """Keep the operator's port private if the proxy points at it, which takes only one wrong digit."""
+    """Return a middleware that refuses proxied requests on the operator's port, unless their Host is in `http_hosts`.
+
+    One wrong digit in the proxy's config could otherwise publish this port instead of the public one.
+    """
     remedy = f"point the proxy at port {entry.public_port}, or pass on a Host that is in venue.http_hosts"
     published = list_hosts(entry.http_hosts)
 
@@ -98,7 +106,7 @@ def list_static_routes(directory: Path, prefix: str) -> list[web.RouteDef]:
 
 
 async def serve_file(file: Path, request: web.Request) -> web.Response:
-    """Send a small file. aiohttp's FileResponse would read it in threads, whose time no peer pays for."""
+    """Send a small file. aiohttp's FileResponse would read it in a thread, whose CPU time is charged to no client."""
     status = file.stat()
     headers = {"ETag": f'"{status.st_mtime_ns:x}-{status.st_size:x}"'}
     if headers["ETag"] in request.headers.get("If-None-Match", ""):
@@ -111,12 +119,12 @@ async def _serve_metrics(monitor: Monitor, request: web.Request) -> web.Response
     assert monitor.config.monitor is not None
     has_sessions = is_local_demo(monitor.config.monitor, monitor.tokens, request.headers, request.remote or "")
     authorization = request.headers.get("Authorization")
-    # A monitor that cannot read the tokens must still report that the venue has failed.
+    # Until the tokens are loaded, ignore the header and serve the public metrics. They must still show a failed venue.
     if not has_sessions and authorization is not None and monitor.tokens is not None:
         async with attempt_secret(request, read_secret(authorization)):
             token = authenticate(monitor.tokens, authorization)
         check_role(token, "viewer")
-        check_account(token, None)  # a token for some accounts belongs to a member
+        check_account(token, None)  # refuse a token that is limited to some accounts, because that is a member's
         has_sessions = True
     return web.Response(body=monitor.render_metrics(has_sessions), headers={"Content-Type": CONTENT_TYPE_LATEST})
 

@@ -1,7 +1,8 @@
 """The module `ordinal` of an installation that has only the member's client.
 
-The client's wheel has this file as `ordinal.py`, and its code in `ordinal_client/`. So it shares no file with a full
-Ordinal. This module replaces itself with a full Ordinal if there is one, and otherwise with that code.
+The client's wheel contains this file as `ordinal.py`, and the client's code in `ordinal_client/`. The wheel thus shares
+no file with a full Ordinal, and both can be installed together. On import, this module replaces itself with the full
+Ordinal if one is installed, and otherwise with `ordinal_client`.
 """
 
 import sys
@@ -22,7 +23,7 @@ def _find_candidates() -> Iterator[ModuleSpec | None]:
 
 def _load() -> None:
     for spec in _find_candidates():
-        # An unrelated project has the same name on the package index.
+        # Check for one of Ordinal's files, because an unrelated project on the package index is also named `ordinal`.
         if (
             spec
             and spec.loader

@@ -1,7 +1,7 @@
 """Builds a wheel of the member's client and the pytest fixture from Ordinal's own installed files, and serves it.
 
-The address names the file itself. With a project name, pip would also ask the package index, where anyone could
-register that name.
+Members install the wheel by its URL. If they installed it by project name, pip would also search the package index,
+where anyone could register that name.
 """
 
 import base64
@@ -31,9 +31,11 @@ _SOURCES = (
 _OPERATOR_PREFIXES = ("admin", "ledger", "operator_")
 """The name prefixes of the modules that only an operator needs. Most import the core."""
 _ENTRY_POINTS = f"[pytest11]\nordinal = {_PACKAGE}.pytest_plugin\n"
-"""pytest imports this module in every run, even where `ordinal` is an unrelated module, so it has the wheel's own name.
+"""The wheel's entry point for the pytest plugin.
 
-The plugin's name is that in pyproject.toml. pytest loads it only once, so a full Ordinal can be installed too.
+It names the package `ordinal_client`, because pytest imports the plugin in every run, even where `ordinal` is an
+unrelated project. The plugin has the same name as in pyproject.toml, so pytest loads only one of the two if a full
+Ordinal is installed too.
 """
 _STUBS = {
     "ordinal-stubs/py.typed": "partial\n",
@@ -41,7 +43,10 @@ _STUBS = {
     "ordinal-stubs/errors.pyi": f"from {_PACKAGE}.errors import *\n",
     "ordinal-stubs/testing/__init__.pyi": f"from {_PACKAGE}.testing import *\n",
 }
-"""These lead editors and type checkers, which do not run the loader, from the public names to the code (PEP 561)."""
+"""Stub files (PEP 561) that point editors and type checkers from `ordinal` to `ordinal_client`.
+
+These tools do not run `client_loader.py`, so they would not find the code otherwise.
+"""
 _DEPENDENCIES = ("aiohttp", "msgspec")
 _ROOT = Path(__file__).parents[1]
 _IMPORT = re.compile(r"^( *from )ordinal\.", re.MULTILINE)
@@ -61,7 +66,7 @@ def build_wheel() -> Wheel:
     files = _read_sources()
     requirements = [each for each in venue.requires or () if each.startswith(_DEPENDENCIES)]
     digest = hashlib.sha256(repr((files, requirements)).encode()).hexdigest()[:7]
-    version = f"{venue.version}+h{digest}"  # without a letter, pip would drop leading zeros
+    version = f"{venue.version}+h{digest}"  # the `h` keeps pip from dropping the leading zeros of an all-digit digest
     metadata = [
         "Metadata-Version: 2.1",
         "Name: ordinal-client",
@@ -86,9 +91,10 @@ def _read_sources() -> dict[str, str]:
     found = (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern)))
     for file in (file for file in found if not file.name.startswith(_OPERATOR_PREFIXES)):
         path = file.relative_to(_ROOT)
-        # Relative imports hold under both names: Python loads the package as `ordinal`, and editors read it in place.
+        # Make the imports relative, so that they work under both package names. Python loads the package as `ordinal`,
+        # but editors see it as `ordinal_client`.
         files[f"{_PACKAGE}/{path}"] = _IMPORT.sub(r"\1" + "." * len(path.parts), file.read_text("utf-8"))
-    # The plugin keeps its absolute imports, or it would load a second copy of the classes that a test imports.
+    # The plugin keeps its absolute imports. Otherwise it would load a second copy of the classes that tests import.
     files[f"{_PACKAGE}/pytest_plugin.py"] = (_ROOT / "pytest_plugin.py").read_text("utf-8")
     files[f"{_PACKAGE}/client/__init__.py"] = ""  # the original exports the operator's clients
     return files | _STUBS
@@ -104,14 +110,14 @@ def _compress(files: dict[str, str]) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as archive:
         for path, text in files.items():
-            entry = zipfile.ZipInfo(path)  # its time is a constant, so every node serves the same bytes
+            entry = zipfile.ZipInfo(path)  # the default timestamp is constant, so every node serves the same bytes
             entry.external_attr = 0o100644 << 16
             archive.writestr(entry, text, zipfile.ZIP_DEFLATED)
     return buffer.getvalue()
 
 
 def add_client_routes(application: web.Application, public_url: str, timeout_ms: int) -> None:
-    """Serve the wheel, and a JavaScript module with what the pages need to show how to install and use it."""
+    """Serve the wheel, and a JavaScript module with its name and the public URL for the installation instructions."""
     application.router.add_get("/client/wheel.js", partial(_serve_module, public_url))
     application.router.add_get(f"/client/{{name:{_PACKAGE}-[^/]+[.]whl}}", partial(_serve_wheel, timeout_ms))
 
@@ -123,6 +129,6 @@ async def _serve_module(public_url: str, _request: web.Request) -> web.Response:
 
 async def _serve_wheel(timeout_ms: int, request: web.Request) -> web.StreamResponse:
     wheel = build_wheel()
-    if request.match_info["name"] != wheel.name:  # a command in a handout or a notebook outlives an upgrade
+    if request.match_info["name"] != wheel.name:  # redirect old names, so that saved pip commands survive an upgrade
         raise web.HTTPFound(wheel.name)
     return await send_response(request, web.Response(body=wheel.content, content_type="application/zip"), timeout_ms)

@@ -34,11 +34,11 @@ log = logger()
 
 JOIN_BODY_BYTES = 4_096
 JOIN_QUEUE = 1_024
-"""Joins with the right code that wait at one monitor. A further one is rejected."""
+"""The most join requests with a correct code that may wait at one monitor. A further one is rejected."""
 _JOINS_PER_PLAN = 50
-"""A plan is built without a pause, in a process that may carry orders."""
+"""The most joins in one plan. Building a plan blocks the event loop, which may also carry orders."""
 _PAUSE_S = 0.05
-"""Between two plans, so that a command which polls for the plan log finds it free."""
+"""The pause between two plans. An operator command that is waiting to write to the plan log can get in meanwhile."""
 _LEDGER_WAIT_S = 2
 _WAITING_JOIN = re.compile(rb'POST %b .*?"code": ?"([ -~]{1,64}?)"' % JOIN_PATH.encode(), re.DOTALL)
 
@@ -48,14 +48,17 @@ _REMEDIES = {"retry_key`": "allowed: 32 to 128 random ASCII characters, without 
 
 
 class _Waiting(NamedTuple):
-    """`outcome` gets the new participant, or why there is none."""
+    """A queued join. `outcome` gets the name of the new participant, or the error."""
 
     applicant: Applicant
     outcome: asyncio.Future[str | ApiError]
 
 
 class JoinApi:
-    """Rejects what it can from the monitor's own state, and admits the others together, one plan at a time."""
+    """Serves join requests. It first checks each against the monitor's own state, and queues those that pass.
+
+    The queued joins are admitted in batches, with one plan for each batch.
+    """
 
     def __init__(self, monitor: Monitor, operator: OperatorService, ledger: MonitorLedger, timeout_ms: int) -> None:
         self._monitor = monitor
@@ -63,7 +66,7 @@ class JoinApi:
         self._ledger = ledger
         self._timeout_ms = timeout_ms
         self._waiting: dict[str, _Waiting] = {}
-        """By the hash of the token, in the order of arrival. A join stays here until it has its outcome."""
+        """The queued joins by token hash, in order of arrival. A join stays here until it has its outcome."""
         self._admitting: asyncio.Task[None] | None = None
 
     def add_to(self, application: web.Application) -> None:
@@ -73,7 +76,10 @@ class JoinApi:
         application.on_cleanup.append(self._stop)
 
     def _is_invited(self, waiting: bytes, address: str) -> bool:
-        """Recognize only a code that the address has sent before. Otherwise this would check guesses without limit."""
+        """Return whether an unparsed request has a join code that has already been accepted from its address.
+
+        The code is not compared with the real one, because that would let a client test guesses without a rate limit.
+        """
         match = _WAITING_JOIN.match(waiting)
         return match is not None and self._monitor.wrong_codes.is_verified(normalize_code(match[1].decode()), address)
 
@@ -101,22 +107,22 @@ class JoinApi:
         return Joined(participant, token)
 
     def _is_repeated(self, applicant: Applicant) -> bool:
-        """A retry needs no valid code, because joining may have been closed since its first attempt."""
+        """Return whether a join is a retry. A retry needs no valid code, because joining may have been closed since."""
         return applicant.token_hash in self._waiting or applicant.token_hash in self._monitor.entities.token_hashes
 
     async def _check_code(self, request: web.Request, code: str) -> None:
-        if self._monitor.entities.joining is None:  # there is nothing to guess, so nothing to count
+        if self._monitor.entities.joining is None:  # joining is closed, so reject without counting a wrong guess
             check_code(self._monitor.entities, code)
         attempt = self._monitor.wrong_codes.attempt
         try:
             async with attempt(code, request.remote or "", JOIN_PATH, lambda: request.transport is not None):
                 check_code(self._monitor.entities, code)
-        except ApiError as error:  # the limiter's own texts are for programmers
+        except ApiError as error:  # replace the rate limiter's messages, which are written for programmers
             texts = {"unauthorized": WRONG_CODE, "overloaded": _BUSY}
             raise ApiError(error.code, texts.get(error.code, error.message)) from None
 
     async def _find_participant(self, applicant: Applicant) -> str:
-        """Return the participant of this join, or of its first attempt. Raises ApiError."""
+        """Queue a join, and return its new participant. A retry gets that of its first attempt. Raises ApiError."""
         if applicant.token_hash not in self._waiting:
             if (earlier := find_earlier_join(self._monitor.entities, applicant.token_hash)) is not None:
                 return earlier
@@ -147,7 +153,7 @@ class JoinApi:
             await asyncio.sleep(_PAUSE_S)
 
     async def _wait_for_ledger(self, participants: list[str]) -> None:
-        """Wait until a query shows the opening balances. An order would find them even before that."""
+        """Wait briefly until ledger queries show the opening balances. Orders can use the funds even before that."""
         with suppress(ApiError, TimeoutError):
             async with asyncio.timeout(_LEDGER_WAIT_S):
                 async for _ in repeat_until_timeout():
@@ -161,7 +167,7 @@ class JoinApi:
 
 
 def _explain_failure(error: Exception) -> ApiError:
-    """Convert the exception that is being handled. Its details go to the log, and not to an anonymous client."""
+    """Return the error for a failed batch of joins. The details go to the log, and not to the anonymous clients."""
     if not isinstance(error, CommandError | ForeignRecordsError | InvalidKeysError | LogError):
         return to_api_error(error, JOIN_PATH)
     log.warning("joins failed", reason=reason_of(error))

@@ -40,11 +40,11 @@ from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 _BODY_BYTES = 16 * 1024 * 1024
 _TOKEN_BYTES = 2 * _BODY_BYTES
 _QUERY_BODY_BYTES = 1024
-"""The console's queries take no body. A short one is read, so that the error can say so."""
+"""The largest body of a console query. These take no body, but a short one is read so that the error can say so."""
 _REQUESTS_PER_AUTHOR = 32
-"""Unfinished requests of one token or user. Each can have its own connections to the stream engine."""
+"""The most unfinished requests of one token or Unix user. Each may open its own connections to the stream engine."""
 _NEWS_PER_AUTHOR = 1_000
-"""Unfinished requests to publish news, which are counted apart. They share their connections."""
+"""The most unfinished news requests of one token or Unix user. The limit is higher because they share connections."""
 
 
 class OperatorApi:
@@ -86,7 +86,8 @@ class OperatorApi:
     def _add_routes(
         self, application: web.Application, identify: Identify, identify_console: Identify, who_prefix: str
     ) -> None:
-        # Each guard has its own limits, so that a token's polling consoles cannot use up those of its commands.
+        # Commands and console queries get separate guards, each with its own limits. Otherwise a token's polling
+        # consoles could block its commands.
         _create_admin_guard(self._service, self._timeout_ms, identify, who_prefix).add_routes(
             application, ADMIN_ROUTES, identify
         )
@@ -121,7 +122,7 @@ def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Ide
         token, request = context
         who = who_prefix + token.name
         is_news = route.handler is publish_news
-        # Each kind of request is counted apart, so that a token's waiting readers cannot keep it from halting.
+        # Count each kind of request separately, so that a token's waiting reads cannot block its halt or kill switch.
         share = who, route.handler in URGENT_HANDLERS, is_news, route.handler is read_records
         if running[share] >= (_NEWS_PER_AUTHOR if is_news else _REQUESTS_PER_AUTHOR):
             raise ApiError("overloaded", f"{who} has {running[share]} unfinished requests; retry later")

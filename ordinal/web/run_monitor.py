@@ -44,11 +44,11 @@ log = logger()
 
 _FIRST_READ_S = 5.0
 _HEADER_BYTES = 8190
-"""A browser sends the cookies of every application on the same host."""
+"""The largest header. It is generous, because a browser sends the cookies of every application on the same host."""
 
 
 class Extension(Protocol):
-    """More routes on the monitor's own port. The extension listens there in place of the monitor."""
+    """Adds routes to the monitor's own port, as a sandbox or a game does. The extension then listens on that port."""
 
     routes: tuple[Route, ...]
 
@@ -65,7 +65,7 @@ def _create_members(
 
 
 CreateMembers = Callable[[Monitor, MarketDataSource, Venue, Service], tuple[Members, Valuer]]
-"""Returns what the member API relies on. A sandbox has its own."""
+"""A factory for the `Members` and the `Valuer` behind the member API. A sandbox passes its own."""
 
 
 async def run_monitor(
@@ -159,7 +159,8 @@ async def _serve_http(
         stack.push_async_callback(asyncio.wait, tasks)
         for task in tasks:
             stack.callback(task.cancel)
-        with suppress(TimeoutError):  # a venue that is announced as open must accept its tokens
+        # load the tokens first, so that they work as soon as the venue is reported as open
+        with suppress(TimeoutError):
             await asyncio.wait_for(monitor.plan_committed.wait(), _FIRST_READ_S)
         extended = (
             ()

@@ -38,4 +38,4 @@ async def sign_in(service: OperatorService, parameters: _Code) -> TokenResult:
 
 
 SIGN_IN_ROUTE = Route("POST", "/api/v1/sign-in", sign_in, ANYONE, in_safe_mode=True)
-"""Safe mode allows it, because only the operator's terminal has seen the code of this start."""
+"""The sign-in route. Safe mode allows it, because its code is new at each start and only the operator sees it."""

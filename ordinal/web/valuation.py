@@ -33,12 +33,15 @@ from ordinal.web.public_api.source import MarketDataSource
 RANKING_CACHE_S = 1.0
 """The shortest time for which a ranking is reused."""
 _CACHE_FACTOR = 4
-"""A slow ranking is reused for this many times its duration, so that anonymous clients cannot keep the ledger busy."""
+"""A ranking is cached for this many times the time that it took to compute, if that exceeds RANKING_CACHE_S.
+
+Anonymous clients therefore cannot keep the ledger busy.
+"""
 _PRICES_CACHE_FACTOR = 20
-"""Prices are reused for this many times the processor time that it took to find them, or until a new result."""
+"""Prices are cached for this many times the CPU time that they took to compute. A contract's new result ends that."""
 _LEDGER_TIMEOUT_S = 2
 MEMBER_LEDGER_WAIT_S = 4
-"""Time for which a read waits for one ledger service to book a member's trades. It then tries the next one."""
+"""The seconds that a read waits for one ledger service to book a member's trades, before it tries the next service."""
 _SHORTEST_PAUSE_S = 0.01
 
 _CROSS_RATE = Context(prec=28)
@@ -47,7 +50,7 @@ _Result = TypeVar("_Result")
 
 
 class Mark(NamedTuple):
-    """An instrument's price in the asset `quote`, and the volume of the asset `base` on which that is based."""
+    """An instrument's mark: its price in the asset `quote`, and the traded volume of the asset `base` behind it."""
 
     base: str
     quote: str
@@ -57,7 +60,7 @@ class Mark(NamedTuple):
 
 
 class Prices(NamedTuple):
-    """The price of each asset that has one, in `currency`, which has `scale` decimal places."""
+    """The known asset prices, all in `currency`. `scale` is the number of decimal places of that currency."""
 
     currency: str
     scale: int
@@ -85,7 +88,7 @@ class Standings(NamedTuple):
 
 
 class _Leaderboard(NamedTuple):
-    """The result of ranking the `public` members of `ranking` among themselves."""
+    """A cached leaderboard. `result` ranks only the `public` members, and was computed from the full `ranking`."""
 
     ranking: Standings
     public: Collection[str]
@@ -93,15 +96,16 @@ class _Leaderboard(NamedTuple):
 
 
 def select_currency(instruments: Iterable[InstrumentState]) -> str:
-    """Return the quote asset of most instruments, or the first in alphabetical order among equals."""
+    """Return the most common quote asset of the instruments. A tie goes to the first in alphabetical order."""
     counts = Counter(each.definition.quote_asset for each in instruments)
     return max(sorted(counts), key=counts.__getitem__, default=DEFAULT_QUOTE_ASSET)
 
 
 def list_results(venue: VenueState, markets: Mapping[str, MarketState]) -> dict[str, str]:
-    """Return the final or announced price of each contract that has one and can no longer trade, by symbol.
+    """Return the settlement price or announced result of each contract that has stopped trading, by symbol.
 
-    The plan log has a result before the matcher does. Until then, a member could trade on what its valuation shows.
+    A result is in the plan log before the matcher stops the trading. It is left out until the market data shows the
+    stop. Otherwise a member could see the result in its valuation, and still trade on it.
     """
     settled = {symbol: it.settlement_price for symbol, it in venue.delisted.items() if it.settlement_price is not None}
     results = settled | {symbol: it.price for symbol, it in venue.announced.items()}
@@ -109,14 +113,15 @@ def list_results(venue: VenueState, markets: Mapping[str, MarketState]) -> dict[
 
 
 def _has_ended(venue: VenueState, markets: Mapping[str, MarketState], symbol: str) -> bool:
-    market = markets.get(venue.last_settings[symbol].partition)  # a move also delists it, but in another partition
+    # Check only the contract's latest partition. Moving a contract also delists it, in the partition that it leaves.
+    market = markets.get(venue.last_settings[symbol].partition)
     if market is None or (instrument := market.instruments.get(symbol)) is None:
         return False
     return instrument.phase is TradingPhase.DELISTED or instrument.terms.announced_price is not None
 
 
 def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: Rules) -> list[Mark]:
-    """Return the mark of each instrument that has one. A contract with a result is worth exactly that."""
+    """Return the mark of each instrument that has one. If a contract has a result, that result is its mark."""
     by_symbol: defaultdict[str, list[InstrumentState]] = defaultdict(list)
     for market in markets:
         for symbol, instrument in market.instruments.items():
@@ -133,9 +138,10 @@ def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules
 
 
 def _select_mark(states: Sequence[InstrumentState], rules: Rules) -> tuple[str, str] | None:
-    """Return the price and volume of an instrument, given its state in each partition that has had it, oldest first.
+    """Return the price and volume of an instrument's mark. `states` has its state in each partition, oldest first.
 
-    After a move, the old partition's mark applies until the new one has traded as much. One lot cannot replace it.
+    After the instrument has moved to another partition, the old mark applies until the new partition has traded as much
+    volume as the old mark is based on. A trade of one lot therefore cannot replace it.
     """
     if not rules.publishes_marks:  # an upgrade is in progress
         trades = states[-1].summary.trades
@@ -148,9 +154,11 @@ def _select_mark(states: Sequence[InstrumentState], rules: Rules) -> tuple[str, 
 
 
 def find_prices(marks: Sequence[Mark], currency: str) -> dict[str, Decimal]:
-    """Return the price of each asset that a chain of marks connects to `currency`.
+    """Return the price in `currency` of each asset that a chain of marks connects to it.
 
-    The shortest chain counts. Among those, a listed instrument comes first, and then the most volume of the asset.
+    For example, the marks of ETH/BTC and BTC/USD give a price of ETH in USD. If there are several chains, the shortest
+    is used. Among equally short ones, a listed instrument is preferred, and then the one with the most volume of the
+    asset.
     """
     prices = {currency: Decimal(1)}
     while True:
@@ -225,7 +233,8 @@ def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
     flows = None if holding.flows is None else {asset: Decimal(it) for asset, it in holding.flows.items()}
     position = replace(position, pnl=None if flows is None else prices.format_sum(flows))
     traded = EXACT.subtract(Decimal(position.quantity), Decimal(position.net_deposits))
-    if traded != Decimal(holding.quantity):  # the asset has also paid for trades or fees, which have no price in it
+    # The asset was also used to pay for other trades or for fees. The average price does not cover that part.
+    if traded != Decimal(holding.quantity):
         return position
     gain: dict[str, Decimal] = {}
     if traded:
@@ -242,7 +251,10 @@ def _add_pnl(position: Position, holding: Holding, prices: Prices) -> Position:
 
 
 def _format_average(price: Decimal) -> str:
-    """Round half up to the decimals of an order's average price, or to as many significant digits if that is finer."""
+    """Format an average price, rounded half up to AVG_PX_DECIMALS decimal places.
+
+    A very small price gets more places, so that it keeps AVG_PX_DECIMALS significant digits.
+    """
     places = max(AVG_PX_DECIMALS, AVG_PX_DECIMALS - 1 - price.adjusted())
     return f"{price.quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, EXACT).normalize(EXACT):f}"
 
@@ -284,7 +296,7 @@ class MonitorLedger:
         return await self.read(lambda ledger: find_balances(ledger, name)) is not None
 
     async def wait_for_balances(self, account: str, is_current: Callable[[Booked], bool]) -> Booked:
-        """Return the first balances of an account that are current. Raises ApiError if every service stays behind."""
+        """Poll an account's balances until `is_current` accepts them. Raises ApiError if every service stays behind."""
         is_behind = False
 
         async def poll(service: LedgerClient) -> Booked:
@@ -293,7 +305,8 @@ class MonitorLedger:
             while not is_current(booked := await service.get_booked(account)):
                 if (waited_s := time.monotonic() - started) > MEMBER_LEDGER_WAIT_S:
                     is_behind = True
-                    raise ApiError("unreachable", "this service is behind")  # this code selects the next one
+                    # this error code makes `read` try the next service
+                    raise ApiError("unreachable", "this service is behind")
                 await asyncio.sleep(max(_SHORTEST_PAUSE_S, waited_s / 4))
             return booked
 
@@ -320,7 +333,7 @@ class Valuer:
         self._prices: Prices | None = None
         self._prices_expire: MonotonicSeconds = 0.0
         self._results: dict[str, str] = {}
-        """The final prices that `_prices` includes."""
+        """The contract results with which `_prices` was computed, by symbol."""
         self._ranking: asyncio.Future[Standings | ApiError] | None = None
         self._ranking_expires: MonotonicSeconds = 0.0
         self._leaderboard: _Leaderboard | None = None
@@ -345,7 +358,7 @@ class Valuer:
         return select_omitted(self._monitor.entities, settled)
 
     def value(self, booked: Booked, settled: Settled = "all") -> Valuation:
-        """Return the valuation of a participant's balances, with the selected settled contracts."""
+        """Return the valuation of a participant's balances. `settled` selects the settled contracts that it lists."""
         found = booked.balances
         valuation = value_balances(found.account, found.balances, booked.holdings, self._get_prices())
         omitted, closed = self.select_omitted(settled), valuation.closed_positions
@@ -353,11 +366,11 @@ class Valuer:
         return replace(valuation, overdrawn=found.overdrawn, closed_positions=shown, omitted=len(closed) - len(shown))
 
     async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
-        """Return a participant's balances, once they satisfy any `is_current`. This needs no market data."""
+        """Return a participant's balances, once `is_current` (if given) accepts them. This needs no market data."""
         return await self.ledger.wait_for_balances(participant, is_current or (lambda booked: True))
 
     async def rank_members(self) -> Standings:
-        """Return the ranking of all participants. Requests share one result, or one failure, for a short time."""
+        """Return the ranking of all participants. The result, or the error, is cached for a short time."""
         if self._ranking is None or (self._ranking.done() and time.monotonic() >= self._ranking_expires):
             self._ranking = start_awaited(self._compute_ranking())
         result = await asyncio.shield(self._ranking)
@@ -383,7 +396,8 @@ class Valuer:
         started = time.monotonic()
         try:
             results, ranking = self._list_results(), await self.ledger.read(read)
-            # After a settlement meanwhile, some members would count at the mark, and others at what they were paid.
+            # Read again if a contract got its result during the read. Otherwise some members would be valued at the old
+            # mark, and others at their payout.
             return ranking if results == self._list_results() else await self.ledger.read(read)
         except ApiError as error:
             return error

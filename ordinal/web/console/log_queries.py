@@ -51,7 +51,7 @@ class OrdersQuery(Request, frozen=True):
 
 
 class BalancesQuery(Request, frozen=True):
-    """Asks for an account's balances before `time`, by default the latest, or just after `transaction`."""
+    """Asks for an account's balances just before `time`, or just after `transaction`, or else for the latest ones."""
 
     account: str
     time: datetime | None

@@ -76,7 +76,7 @@ class _UnreadyQuery(Request, frozen=True):
 
 
 class ConsoleContext(NamedTuple):
-    """What the console's handlers read. `holder` is whose share of the query slots a request uses."""
+    """The context of the console's handlers. `holder` and `role` describe the token of the request."""
 
     monitor: Monitor
     ledger: MonitorLedger

@@ -5,7 +5,7 @@ from ordinal.web.console.log_queries import LogQuery
 
 
 def answer_log_query(config: ProcessConfig, query: LogQuery) -> object:
-    """Answer a query in a child. Only that loads the code, because it needs libraries that a monitor does not."""
+    """Answer a query in the child process. The import is local, so that the monitor does not load its libraries."""
     from ordinal.web.console.run_log_query import run_query
 
     return run_query(config, query)

@@ -78,7 +78,8 @@ class _DurableLog:
         return self.file
 
     def trace(self, query: TraceQuery, timeout_s: float) -> Trace:
-        # The search and the scan each get a third of the time, so that the answer can say how far they have come.
+        # The search for the order and the trace each get a third of the timeout. A slow query then returns a partial
+        # answer that says how far it got, instead of an error.
         reach = Reach(until=parse_until(query.until), is_overdue=start_timer(timeout_s / 3))
         notes: list[str] = []
         found = (
@@ -209,7 +210,7 @@ def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
 
 
 def _hide_private_news(entry: MessageLogEntry) -> MessageLogEntry:
-    """Remove the content of a private news item, which needs a higher role than the message log does."""
+    """Remove the content of a private news item. Reading it needs a higher role than reading the message log."""
     header, target, _ = entry.data.partition(b"\x01215=1\x01216=1\x01")
     if not target or entry.kind is not ChunkKind.OUT:
         return entry

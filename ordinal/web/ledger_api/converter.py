@@ -47,7 +47,7 @@ async def convert_batch(
     converted: list[records.Submission] = []
     convert_options: Callable[[datetime | None, bool], records.SubmissionOptions | None]
     convert_options = partial(_convert_options, token, rules)
-    if len(batch) > 1:  # its items usually have the same time
+    if len(batch) > 1:  # the submissions of a batch usually have the same `created_at`
         convert_options = cache(convert_options)
     try:
         for submission in batch:
@@ -99,7 +99,8 @@ def _convert_options(
     if not rules.has_submission_options:
         if token.shared_references:
             raise ApiError("not_ready", f"shared_references: {Rules.has_submission_options.requirement}")
-        # The clients always send the time. If it is recent, they are as safe without it as they were with release 1.0.
+        # The rules of release 1.0 cannot record `created_at`, but Ordinal's clients always send it. Drop a recent time
+        # instead of rejecting the request. The request is then as safe to retry as it was in release 1.0.
         if created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S):
             return None
         raise ApiError("upgrade_incomplete", f"created_at: {Rules.has_submission_options.requirement}")

@@ -33,13 +33,16 @@ _AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty f
 
 
 class Context(NamedTuple):
-    """The caller and the ledger. A stopped venue has only the queries over its log, and no `statements`."""
+    """The context of a handler: the caller's token and the ledger.
+
+    For a stopped venue, `ledger` only answers queries from the log, and `statements` is None.
+    """
 
     token: Token
     ledger: LedgerService | LedgerQueries
     statements: StatementBuilder | None = None
     authorize: Callable[[], object] = lambda: None
-    """Raises ApiError if the token may no longer make the request."""
+    """Checks the token again after a wait. It raises ApiError if the token has lost the right to make the request."""
 
     @property
     def service(self) -> LedgerService | None:
@@ -48,14 +51,14 @@ class Context(NamedTuple):
 
     @property
     def queries(self) -> LedgerQueries:
-        """The caller's queries. They are opened on use, so that a submission does not wait for the view."""
+        """The caller's queries. They are opened only on use, so that a submission does not wait for the view."""
         if isinstance(self.ledger, LedgerService):
             return self.ledger.open_queries(name_holder(self.token))
         return self.ledger
 
     @property
     def presenter(self) -> Presenter:
-        """Converts records for this caller."""
+        """The presenter that converts the ledger's records to the JSON that this caller may see."""
         queries = self.queries
         return Presenter(queries.scales, queries.reversed_by, self.token)
 
@@ -143,10 +146,12 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
 
 
 async def _check_only_freezes_a_member(context: Context, batch: Batch) -> None:
-    """Raise ApiError unless a request freezes one participant that is not frozen, or repeats such a request.
+    """Raise ApiError unless a request freezes exactly one participant's account. This limits the role onboarding.
 
-    A freeze of another account could stop payouts. Freezes that change nothing would have no bound, and so could push
-    the references of deposits out of the deduplication window.
+    Freezing any other kind of account could stop payouts.
+
+    The account must not be frozen already, unless the request is a retry. Otherwise the token could submit any number
+    of freezes, and push the references of deposits out of the deduplication window.
     """
     operation = batch[0].operation if len(batch) == 1 else None
     if not isinstance(operation, FreezeAccount) or not context.queries.is_participant(operation.account):

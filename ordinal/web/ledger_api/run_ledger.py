@@ -79,12 +79,12 @@ class ApiServer:
         self.disconnects = Disconnects()
         self.wrong_tokens = wrong_tokens
         self.certificate = Certificate(None)
-        """That of the TCP port, once it is open."""
+        """The TLS certificate of the TCP port. `listen_tcp` sets it."""
 
     def set_tokens(self, tokens: Tokens, names: Mapping[str, str] | None = None) -> None:
-        """Replace the valid tokens. The change applies to the next request, also on open connections.
+        """Replace the valid tokens. The change applies from the next request, even on open connections.
 
-        `names` has the name of every token that there has been, by its hash, for the log.
+        `names` maps the hash of every token, even a revoked one, to its name. The token trail uses it.
         """
         self._tokens, self._token_names = tokens, names or {}
 
@@ -134,7 +134,7 @@ class ApiServer:
         if "Idempotency-Key" in request.headers:
             raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
         context = Context(token, self._service, self._statements)
-        if _TOKEN in request:  # a client of the Unix socket has none to lose
+        if _TOKEN in request:  # a client of the Unix socket has no token that could be revoked
             context = context._replace(authorize=partial(reauthorize, route, request, self._authenticate, token))
         with convert_ledger_errors():
             self._service.check_ready()  # the service answers nothing until it has caught up
@@ -165,7 +165,7 @@ class ApiServer:
 
 
 async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:
-    """Let only a client with a token keep one of the connections."""
+    """Close the connection after the response if the request had no valid token, so that it does not occupy a slot."""
     if _TOKEN not in request:
         response.force_close()
         response.headers["Connection"] = "close"

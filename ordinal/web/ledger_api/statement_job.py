@@ -59,7 +59,7 @@ def _write_file(path: Path, config: ProcessConfig, job: StatementJob) -> None:
     try:
         history = select_engine(config).open_history()
         with path.open("w", encoding="utf-8", newline="") as out:
-            path.unlink()  # the parent has it open, and a crash must leave no statement behind
+            path.unlink()  # unlink now, so that a crash leaves no file behind; the parent still has it open
             is_final = write_statement(history, job.day, out, job.account, job.durable, job.reader)
     except LedgerError as error:
         raise ApiError(error.code, str(error)) from error

@@ -48,7 +48,7 @@ class _Row(NamedTuple):
 
 
 class PastBalances(NamedTuple):
-    """An account's totals by asset, and the id of its latest transaction at that point, or 0."""
+    """An account's total balances by asset at a past moment, and the id of its latest transaction until then, or 0."""
 
     totals: dict[str, str]
     last_transaction: int
@@ -65,10 +65,13 @@ def write_statement(
 ) -> bool:
     """Write the statement of one account, or of all, for a trading day. Return whether it is final.
 
-    It is final once the log shows that the transactor has passed the day's end. For a running venue, `durable` is the
-    clearing partition's durable end, taken before `history` was opened. Raises NotFoundError, before any output, if the
-    account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
-    If `reader` is given, the references that it may not see are left out.
+    A statement is final once the log shows that the transactor has passed the end of the day.
+
+    For a running venue, `durable` is the clearing partition's durable end, taken before `history` was opened. If
+    `reader` is given, the references that this token may not see are left out.
+
+    Raises NotFoundError, before any output, if the account did not exist by the end of the day. Raises
+    HistoryUnavailableError if the log cannot be read. No closing rows are written in that case.
     """
     end = clearing_end(history) if durable is None else min(durable, clearing_end(history))
     try:
@@ -81,7 +84,8 @@ def write_statement(
         timeline = Timeline(history, CLEARING)
         for record in records:
             transaction = decode_transaction(record.payload)
-            # A transaction is sequenced before its own time only if venue time was set back in between.
+            # Normally `transaction.time` is the earlier time. The sequencing time is earlier only if venue time was set
+            # back between the two.
             time = timeline.correct(record.position, min(transaction.time, record.sequencing_time))
             if time >= end_ns or record.position >= end:
                 is_final = time >= end_ns and next_day < end
@@ -116,7 +120,7 @@ def write_statements_until(history: History, last: date, out: TextIO, account: s
 
 
 def has_entries_before(history: History, day: date, account: str | None) -> bool:
-    """Return whether an account, or any, has an entry on an earlier trading day. Raises LogError."""
+    """Return whether an account has an entry before a trading day. None means any account. Raises LogError."""
     start_ns, _ = read_calendar(history).find_span(day)
     view, records = restore_stored_view(history, _count_records_before(history, start_ns, clearing_end(history)))
     if any(it.balances for name, it in view.state.accounts.items() if account in (None, name)):
@@ -134,15 +138,16 @@ def has_entries_before(history: History, day: date, account: str | None) -> bool
 def find_past_balances(
     history: History, account: str, durable: End, time_ns: UtcNs | None, transaction: int | None = None
 ) -> PastBalances:
-    """Return an account's balances before a time, by default the latest. Raises HistoryUnavailableError.
+    """Return an account's balances just before `time_ns`, or the latest if it is None. Raises HistoryUnavailableError.
 
-    With `transaction`, which is stamped with that time, return those just after it.
+    If `transaction` is given, return the balances just after that transaction. `time_ns` must then be its time.
     """
     end = min(durable, clearing_end(history))
     try:
         cut_end = end if time_ns is None else _count_records_before(history, time_ns, end)
         view, cut = restore_nearest(history, LedgerView, CLEARING, cut_end)
-        while transaction is not None and view.state.last_id > transaction:  # venue time was set back afterwards
+        # The checkpoint can be too new if venue time was set back after the transaction. Try earlier ones.
+        while transaction is not None and view.state.last_id > transaction:
             view, cut = restore_nearest(history, LedgerView, CLEARING, End(cut.end - 1))
         state, timeline = view.state, Timeline(history, CLEARING)
         for record in history.stream_records(CLEARING, TRANSACTIONS, StreamPosition(state.count)):

@@ -1,4 +1,4 @@
-"""Decides whether the ledger has booked all that was reported to a member (decision 204). Sans-I/O."""
+"""Decides whether the ledger has booked every trade that was reported to a member (decision 204). Sans-I/O."""
 
 from collections.abc import Mapping
 from decimal import Decimal
@@ -8,7 +8,11 @@ from ordinal.web.member_api.reports import ReportedTrades
 
 
 def is_booked(reported: Mapping[str, ReportedTrades], booked: Booked) -> bool:
-    """Return whether the ledger has booked what each symbol partition has reported. It books them in order."""
+    """Return whether the balances in `booked` include all the trades in `reported`, which is by symbol partition.
+
+    The ledger books a partition's trades in order. So it is enough to check the latest fill, the number of busts and
+    corrections after it, and the latest settlement.
+    """
     if booked.since_ns is None:
         return True  # the upgrade to release 1.1 has not reached the ledger yet
     for partition, (fill, amendments, settled) in reported.items():

@@ -1,6 +1,7 @@
-"""One private WebSocket: a participant's events, and the member's requests.
+"""One WebSocket of the member API. It sends a participant's events, and answers the member's requests.
 
-It has no queue. Its backlog is a position in each user stream, so a slow reader costs at most one batch.
+There is no send queue. The backlog is only a read position in each user stream, so a slow reader takes the memory of at
+most one batch.
 """
 
 import asyncio
@@ -35,24 +36,30 @@ from ordinal.web.member_api.presenter import present_event, present_loss, presen
 from ordinal.web.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
 
 MEMBER_MESSAGE_BYTES = 4_096
-"""Size of a request's body, or of a WebSocket message."""
+"""The largest size of a request's body, or of a WebSocket message from the client."""
 MEMBER_SOCKETS = 16
-"""WebSockets of one token. A further one is rejected."""
+"""The most open WebSockets of one token. A further one is rejected."""
 MEMBER_SOCKET_REQUESTS = 100
-"""Unanswered requests of one WebSocket. Further ones wait in the socket."""
+"""The most unanswered requests of one WebSocket. At this limit the monitor stops reading from the socket."""
 HEARTBEAT_S = 5
 MEMBER_SILENCE_S = 5
 """Time without a message or a pong after which a WebSocket with cancel on disconnect counts as lost."""
 _PING_INTERVAL_S = 1
 _BYTES_PER_PING = 8_192
-"""A burst can take minutes on a slow link. With pings among its messages, a client answers while it reads."""
+"""The bytes of output after which a WebSocket with cancel on disconnect gets an extra ping.
+
+A burst can take minutes on a slow link. A ping behind the burst would be answered too late, so pings are mixed in.
+"""
 _KEPT_PINGS = 4_096
 _CURSOR_WAIT_S = 3
-"""How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
+"""The seconds to wait for this monitor to catch up with a client's cursor, which may come from another monitor.
+
+After that, a round trip to the matcher shows whether the cursor is really ahead of the events.
+"""
 _CONNECT_COST = 20
-"""The number of requests that a new WebSocket counts as. Its cursor can cause a read of the log."""
+"""The cost of a new WebSocket for the rate limit, in requests. It is high because a cursor can cause a log read."""
 _TURN_RECORDS = 32
-"""The events that are sent in one turn, which then takes about a millisecond."""
+"""The most events that are sent in one turn. They take about a millisecond."""
 _BUFFER_BYTES = 64 * 1024
 _CLOSE_S = 2
 _OVERLOAD_PAUSE_S = 0.1
@@ -66,9 +73,10 @@ class _Envelope(msgspec.Struct):
 
 
 class MemberConnection:
-    """Serves one client. `authenticate` returns the access that a first message asks for, or raises ApiError.
+    """Serves one client's WebSocket.
 
-    `admit` is that of Members, and gets the secret first.
+    The first message has the token. Its secret is passed to `admit`, which is `Members.admit`. Then `authenticate`
+    returns the token's access, or raises ApiError.
     """
 
     _access: TokenAccess
@@ -90,7 +98,7 @@ class MemberConnection:
         self._admit = admit
         self._turns = turns
         self._timeout_s = timeout_ms / 1000
-        # aiohttp's size limit is exclusive.
+        # Add 1 to `max_msg_size`, because aiohttp rejects a message of exactly that size.
         self._socket = MeteredWebSocket(
             timeout=_CLOSE_S,
             compress=False,
@@ -109,7 +117,7 @@ class MemberConnection:
         self._ping_count = 0
         self._bytes_since_ping = 0
         self._arrived_s = self._connection.arrived_s
-        """The next request has arrived after this time."""
+        """The earliest time at which the next request can have arrived. It is used to detect stale orders."""
         self._ended: asyncio.Future[ApiError | None] = asyncio.get_running_loop().create_future()
 
     async def serve(self) -> web.StreamResponse:
@@ -157,7 +165,7 @@ class MemberConnection:
             self._ended.set_result(error)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = start_awaited(self._share.meter(work))  # `_on_task_done` reads it
+        task = start_awaited(self._share.meter(work))  # `_on_task_done` reads the result
         self._tasks.add(task)
         task.add_done_callback(self._on_task_done)
 
@@ -250,7 +258,7 @@ class MemberConnection:
                     await self._socket.pong(message.data)
 
     def _has_unread_input(self) -> bool:
-        """Return whether the client has sent something that waits for the venue."""
+        """Return whether the client has sent input that the monitor has not started to process."""
         socket = self._socket
         return (
             self._is_waiting_for_slot
@@ -271,7 +279,8 @@ class MemberConnection:
                 raise
             note_failure(self._request, error)
             reply = RequestError(envelope.request_id, error.code, error.message, (error.outcome or {}).get("order"))
-            if error.code == "overloaded":  # a flood then fills the slots, and waits in the socket
+            # Delay the reply. A flood then fills all request slots, and the rest of it stays unread in the socket.
+            if error.code == "overloaded":
                 await asyncio.sleep(_OVERLOAD_PAUSE_S)
         await self._send(reply)
         self._slots.release()
@@ -279,7 +288,10 @@ class MemberConnection:
     # --- pings
 
     async def _send_pings(self) -> None:
-        """Ping a client that has cancel on disconnect, or whose requests wait, because a pong also dates those."""
+        """Ping the client every second if it has cancel on disconnect, or if its requests are waiting.
+
+        In the second case, the pong helps to estimate how long the requests have waited (see `_on_pong`).
+        """
         while True:
             await asyncio.sleep(_PING_INTERVAL_S)
             if self._is_watched or self._has_unread_input():
@@ -292,9 +304,10 @@ class MemberConnection:
         await self._socket.ping(self._ping_count.to_bytes(8))
 
     def _on_pong(self, data: bytes) -> bool:
-        """Return whether a pong was asked for. Whatever follows it was sent after its ping.
+        """Handle a pong, and return whether it answers one of this connection's pings.
 
-        A client may answer only the latest of several pings.
+        The client sent all later input after it got that ping, so `_arrived_s` advances to the time of the ping. A
+        client may answer only the latest of several pings.
         """
         later_pings = self._ping_count - int.from_bytes(data)
         if not 0 <= later_pings < len(self._pings):
@@ -304,9 +317,11 @@ class MemberConnection:
         return True
 
     async def _watch_for_silence(self) -> None:
-        """End the connection of a silent client. This counts sleeps, so that a pause of the monitor is no silence.
+        """Raise ApiError, which ends the connection, once the client has been silent for MEMBER_SILENCE_S.
 
-        Nor is the time in which its input waits for the venue, unless it does not read either.
+        The client is not blamed for the venue's delays. Silence is counted in sleeps and not by the clock, so a long
+        pause of the monitor counts as one second. A second in which the client's input waits for the venue does not
+        count at all, unless the client has also stopped reading.
         """
         while self._silent_s < MEMBER_SILENCE_S:
             positions = dict(self._positions)
@@ -323,7 +338,8 @@ class MemberConnection:
         while True:
             await asyncio.sleep(HEARTBEAT_S)
             is_connected = self._access.reports.reader.client.connected
-            if not (is_connected or was_connected):  # a monitor that has paused needs a moment to reconnect
+            # check twice, because a monitor needs a moment to reconnect after a pause
+            if not (is_connected or was_connected):
                 raise ApiError("not_ready", "the venue's log cannot be reached; reconnect with the last cursor")
             was_connected = is_connected
             renew_connection(self._request, is_protected=True, token=self._access.token)
@@ -353,17 +369,18 @@ class MemberConnection:
         for offset in range(0, len(payloads), _TURN_RECORDS):
             if offset:
                 await asyncio.sleep(0)
-            # Without turns, a member's many sockets would use up the share of all tokens, including the operator's.
+            # Wait for a turn. Otherwise one member with many sockets could use up the CPU time that all tokens share,
+            # including the operator's.
             await self._share.wait_for_turn()
             encode = partial(
                 _encode_events, partition, payloads[offset : offset + _TURN_RECORDS], dict(self._positions)
             )
-            if len(payloads) == BATCH_RECORDS:  # a backlog
+            if len(payloads) == BATCH_RECORDS:  # a full batch means a backlog, whose encoding is paced
                 async with self._turns.take_turn(name_holder(self._access.token)):
                     frames = encode()
             else:
                 frames = encode()
-            gather_output(self._request)  # the reply to the request that caused these events usually joins them
+            gather_output(self._request)  # one system call for the events, and usually for the request's reply too
             for frame in frames:
                 self._positions[partition] += 1
                 if frame is not None:
@@ -371,7 +388,11 @@ class MemberConnection:
 
 
 async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
-    """Return the positions of a cursor. While this monitor may only be behind, wait, so that `desk` times out."""
+    """Return the positions from which to send events: those of the cursor, or else the current ends.
+
+    A cursor can be ahead of this monitor just because the monitor lags. It is therefore rejected only after the monitor
+    has caught up with the matcher. If that takes too long, `desk` times out with an error that can be retried.
+    """
     reports = desk.reports
     positions = reports.ends if cursor is None else reports.parse_cursor(cursor)
     with suppress(TimeoutError):
@@ -387,7 +408,7 @@ async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
 
 
 def _encode_events(partition: str, payloads: list[bytes], positions: Positions) -> list[bytes | None]:
-    """Return the message of each record after `positions`, or None for one that is not an event."""
+    """Encode the records that follow `positions`, and advance it. A record that is not an event gives None."""
     frames = []
     for record in map(decode_user_stream, payloads):
         positions[partition] += 1
@@ -405,7 +426,7 @@ def _present_record(partition: str, record: UserStreamPayload, cursor: str) -> m
 
 
 def _decode(text: str, schema: type[_Schema]) -> _Schema | None:
-    """Decode a message, or return None. The reason could quote a token."""
+    """Decode a message, or return None. The decoding error is dropped, because its text could quote a token."""
     try:
         return decode_body(text.encode(), schema, {})
     except ApiError:

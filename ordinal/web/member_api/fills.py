@@ -11,9 +11,9 @@ from ordinal.web.member_api.presenter import present_fill, present_settlement
 from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
 
 MEMBER_FILL_SEARCH = 10_000
-"""The reports that one request for fills examines. Its page then ends, even if it is not full."""
+"""The most reports that one request for fills examines. The page then ends, even if it is not full."""
 REPORTS_PER_REQUEST = 25
-"""The examined reports that count as one request towards the rate limit."""
+"""The number of examined reports that cost as much as one request, for the rate limit."""
 
 _TakeTurn = Callable[[], AbstractAsyncContextManager[None]]
 
@@ -52,7 +52,7 @@ async def read_fills(
             fills.append(present_fill(latest, record))
         elif type(record) is PositionSettled and symbol in (None, record.symbol):
             settlements.append(present_settlement(record))
-    cursor = format_cursor(positions | reports.loss_mark) if any(positions.values()) else None
+    cursor = format_cursor(positions | reports.loss_entry) if any(positions.values()) else None
     return Fills(fills, cursor, is_removed, settlements)
 
 

@@ -28,19 +28,27 @@ from ordinal.monitor.monitor import Monitor
 log = logger()
 
 HOP_TIMEOUT_S = 2
-"""Time for which a gateway may leave a probe or a new connection unanswered. It is then busy or lost."""
+"""The timeout for a gateway's answer to a probe or a new connection. After it, the gateway counts as busy or lost."""
 HOP_PATIENCE_S = 10
-"""Time for which sessions stay with a gateway that is busy or has a problem while another one takes orders.
+"""The seconds before sessions fail over from a gateway that is busy or has a problem to a gateway that takes orders.
 
-A move triggers cancel on disconnect, and a pause of the whole venue does not begin or end at once for all gateways.
+A failover triggers cancel on disconnect, so it should not be hasty. During a pause of the whole venue, one gateway can
+look better than another just because it stalls later or recovers sooner.
 """
 _PROBE_INTERVAL_S = 0.5
 _OUTAGE_PROBE_INTERVAL_S = 0.1
-"""While no gateway works, orders and health wait for the next probe."""
+"""The interval between probes while no gateway works. It is short, because orders and health wait for a good probe."""
 _ATTEMPTS_PER_GATEWAY = 5
-"""A new token's first Logons may fail on any gateway, until its session has arrived there."""
+"""The failed attempts after which a session tries the next gateway.
+
+A new token's first Logons can fail even on a healthy gateway, until that gateway has learned of the token's session.
+"""
 _CONNECTS_AT_ONCE = 8
-"""A gateway accepts one connection per iteration of its loop. A whole class in its backlog would time out a probe."""
+"""The most connections that the monitor opens at once.
+
+A gateway accepts one connection per iteration of its loop. If hundreds of tokens connected together, a probe would time
+out behind them in the listen backlog.
+"""
 _WELCOME_BYTES = 4_096
 
 
@@ -53,9 +61,9 @@ class _Gateway:
     welcome: Welcome = field(default=Welcome(is_accepted=False, problem="has not been probed yet"))
     transports: set[asyncio.WriteTransport] = field(default_factory=set)
     is_busy: bool = False
-    """Whether its process was working while it left the latest probe unanswered."""
+    """Whether the latest probe timed out although the gateway's process was working, so that it is busy, not lost."""
     worse_s: float = 0.0
-    """For how long the probes have found it unable to take orders while another one could."""
+    """The seconds for which this gateway has been unable to take orders while another gateway could."""
 
     @property
     def rank(self) -> int:
@@ -72,9 +80,10 @@ class Link(NamedTuple):
 
 
 class Gateways:
-    """The order-entry gateways, as the monitor in the process `monitor` reaches them. `comp_id` is the venue's.
+    """The monitor's connections to the order-entry gateways.
 
-    `sockets` has each gateway's name and Unix socket, or None for one that is reached through `relay`.
+    `comp_id` is the venue's CompID, and `monitor` is the name of the monitor's process. `sockets` has each gateway's
+    name and the path of its Unix socket. The path is None for a gateway that is reached through `relay`.
     """
 
     def __init__(
@@ -109,16 +118,17 @@ class Gateways:
                 await self._tunnels.close()
 
     async def connect(self, failures: int = 0) -> Link:
-        """Connect to the best gateway. Raises ConnectionError. The connection is aborted if that one is left.
+        """Connect to the best gateway. Raises ConnectionError. A later failover aborts the connection.
 
-        `failures` counts the caller's attempts since its last Logon. With enough of them, equal gateways take turns.
+        `failures` is the number of the caller's failed attempts since its last Logon. After every _ATTEMPTS_PER_GATEWAY
+        failures, the next of the equally good gateways is tried.
         """
         async with self._connecting:
             return await self._connect_to_best(failures)
 
     async def _connect_to_best(self, failures: int) -> Link:
         best = min((gateway.rank for gateway in self._gateways), default=2)
-        if best == 2:  # an attempt could wait for a hung gateway while another one returns
+        if best == 2:  # fail at once: an attempt could block on a hung gateway while another one recovers
             raise ConnectionError(self.describe_outage() or "the venue has no gateway with an order-entry port")
         candidates = [gateway for gateway in self._gateways if gateway.rank == best]
         gateway = candidates[failures // _ATTEMPTS_PER_GATEWAY % len(candidates)]
@@ -169,11 +179,12 @@ class Gateways:
         while True:
             gateway.welcome, gateway.is_busy = await self._probe(gateway)
             before_s, probed_s = probed_s, time.monotonic()
-            self._leave_if_worse(gateway, min(probed_s - before_s, HOP_TIMEOUT_S))  # more is a pause of the monitor
+            # Cap the elapsed time. A longer gap means that the monitor itself was paused.
+            self._leave_if_worse(gateway, min(probed_s - before_s, HOP_TIMEOUT_S))
             await asyncio.sleep(_OUTAGE_PROBE_INTERVAL_S if self.describe_outage() else _PROBE_INTERVAL_S)
 
     async def _probe(self, gateway: _Gateway) -> tuple[Welcome, bool]:
-        """Ask a gateway how it is, as a token's session would connect to it. Also return whether it is busy."""
+        """Probe a gateway over the route that sessions use. Return its reply, and whether it is only busy."""
         process = None
         try:
             if gateway.path is None:
@@ -187,7 +198,10 @@ class Gateways:
             return Welcome(is_accepted=False, problem=_explain_failure(gateway, error)), is_busy
 
     def _leave_if_worse(self, gateway: _Gateway, elapsed_s: float) -> None:
-        """End the connections to a gateway that has just been probed, if it is lost or has long been the worse one."""
+        """Fail over from a gateway that has just been probed, if a better one exists, by aborting its connections.
+
+        This happens at once if the gateway is lost, and after HOP_PATIENCE_S if it is only busy or has a problem.
+        """
         best = min(each.rank for each in self._gateways)
         gateway.worse_s = gateway.worse_s + elapsed_s if gateway.rank > best == 0 else 0.0
         is_lost = gateway.rank == 2 > best and not gateway.is_busy
@@ -227,7 +241,7 @@ async def _greet_on_socket(connection: socket.socket, hello: Hello) -> Welcome:
 
 
 def _explain_failure(gateway: _Gateway, error: Exception) -> str:
-    """Return the `problem` of a gateway that could not be greeted."""
+    """Return the text for `Welcome.problem` after a failed probe or connection attempt."""
     if isinstance(error, _RefusedError):
         return str(error)
     if isinstance(error, TimeoutError):

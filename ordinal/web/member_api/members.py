@@ -1,4 +1,4 @@
-"""Opens what a member token needs on its first use, and closes it when the token is idle or revoked."""
+"""Opens a member token's FIX session and report cache on first use, and closes them when it is idle or revoked."""
 
 import asyncio
 import time
@@ -28,7 +28,7 @@ from ordinal.web.member_api.token_session import TokenSession
 log = logger()
 
 MEMBER_REQUESTS_PER_S = 1_000
-"""Requests of one token in a second, at one monitor. Further ones are rejected."""
+"""The rate limit of one token at one monitor, in requests per second. Further requests are rejected."""
 MEMBER_IDLE_S = 300
 """Time without a request or a WebSocket after which a token's session is logged off."""
 _STOPPED = ApiError("not_ready", "the event stream has stopped; reconnect with the last cursor")
@@ -44,7 +44,7 @@ def present_member(token: Token) -> MemberIdentity:
 
 
 class TokenAccess:
-    """A member token that is in use. `sockets` has a function that closes each of its WebSockets."""
+    """The state of a member token that is in use. `sockets` has one function per open WebSocket, which closes it."""
 
     def __init__(
         self, token: Token, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt]
@@ -62,9 +62,10 @@ class TokenAccess:
         return not self.sockets and time.monotonic_ns() - self._last_used > MEMBER_IDLE_S * SECOND_NS
 
     def open_desk(self, cost: int = 1, arrived_s: MonotonicSeconds | None = None) -> OrderDesk:
-        """Count a request as `cost` requests, and return what serves it. Raises ApiError at the rate limit.
+        """Charge `cost` requests to the rate limit, and return a desk for one request. Raises ApiError at the limit.
 
-        A request that can enter or replace an order needs `arrived_s`, the earliest time at which it can have arrived.
+        `arrived_s` is the earliest time at which the request can have arrived. It is required if the request can enter
+        or replace an order.
         """
         now = self._last_used = MonotonicNs(time.monotonic_ns())
         if self._allowance.wait_ns(now):
@@ -74,7 +75,7 @@ class TokenAccess:
         return OrderDesk(self.reports, self.session, self._attempts, self.charge, arrived_s)
 
     def charge(self, cost: int) -> None:
-        """Count work that a request has caused as `cost` further requests."""
+        """Charge `cost` more requests to the rate limit, for extra work that a request has caused."""
         self._allowance.charge(cost, MonotonicNs(time.monotonic_ns()))
 
 
@@ -107,10 +108,10 @@ class Members:
         return self._accesses[token_hash]
 
     async def admit(self, secret: str) -> None:
-        """Do nothing. A sandbox creates a token here, before a WebSocket's secret is checked."""
+        """Do nothing. A sandbox overrides this to create a token for a WebSocket's secret, before that is checked."""
 
     async def run(self) -> None:
-        """Close idle tokens until cancelled, and then all."""
+        """Close idle tokens periodically. When cancelled, close all tokens."""
         try:
             while True:
                 await asyncio.sleep(MEMBER_IDLE_S / 10)
@@ -145,7 +146,7 @@ class Members:
         self._close(lambda token_hash, access: tokens.get(token_hash) != access.token, error)
 
     def _close(self, is_selected: Callable[[str, TokenAccess], bool], error: ApiError) -> None:
-        """Close the selected tokens, and then the participants and user partitions that no token needs."""
+        """Close the selected tokens. Then stop following the participants and user partitions that no token needs."""
         ending = []
         for token_hash in [each for each, access in self._accesses.items() if is_selected(each, access)]:
             access = self._accesses.pop(token_hash)

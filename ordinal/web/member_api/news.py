@@ -27,7 +27,7 @@ NEWS_PER_LIST = 1_000
 
 
 class PublicNews:
-    """The latest items for all. It connects at the first request, and is woken only by its own stream."""
+    """A cache of the latest public news. It connects at the first request, and subscribes to no order reports."""
 
     def __init__(self, venue: Venue, connect: Callable[[], dict[str, StreamClient]]) -> None:
         self._venue = venue
@@ -44,7 +44,7 @@ class PublicNews:
 
     @property
     def total(self) -> int:
-        """The number of items that were ever sent to all, as of the last `read`."""
+        """The number of public items that were ever published, as of the last `read`."""
         return self._end
 
     async def read(self) -> deque[NewsDelivered]:
@@ -87,7 +87,7 @@ class PublicNews:
 
 
 class NewsContext(NamedTuple):
-    """One request. `reports` is that of a member token, and None for any other client."""
+    """The context of one news request. `reports` is None unless the client has a member token."""
 
     public: PublicNews
     reports: MemberReports | None = None
@@ -102,7 +102,7 @@ async def list_news(context: NewsContext, parameters: _NewsQuery) -> NewsList:
     items = {item.symbol_position: item for item in [*await context.public.read()][-parameters.limit :]}
     cursor, is_incomplete = None, len(items) < context.public.total
     if (reports := context.reports) is not None:
-        # The member's own stream also has the items for all, but only those since it became a participant.
+        # The member's news stream has the public items too, but only those published since it became a participant.
         cursor, end, reader = format_cursor(reports.ends), reports.news.end, reports.reader
         first = max(0, end - parameters.limit)
         records = read_retained(reader.client, reader.partition, reports.news.name, first, end)

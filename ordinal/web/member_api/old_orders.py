@@ -1,9 +1,11 @@
-"""Finds the last report of an order that has ended, and that the monitor has forgotten.
+"""Finds the last report of a terminal order that is no longer in the monitor's cache.
 
-The matcher answers a lookup with a status report. That has the order's quantities, but the time and the session of the
-lookup, and no cancel reason. The participant's user stream still has the report that ended the order. The stream is
-sorted by cause, and an order's position is the cause of its entry, so a binary search finds where its reports begin.
-Nothing says where they end, so the stream is read from there, up to a limit.
+The matcher answers a lookup with a status report. It has the order's quantities, but no cancel reason, and its time and
+session are those of the lookup. The report that ended the order has these details, and is still in the participant's
+user stream.
+
+That stream is sorted by cause, and the cause of an order's first report is the order's position. So a binary search
+finds where the order's reports begin. Nothing says where they end, so the stream is read from there, up to a limit.
 """
 
 from collections.abc import Callable
@@ -21,9 +23,10 @@ from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, ReportS
 async def find_last_report(
     reports: MemberReports, stream: ReportStream, status: StatusReport, charge: Callable[[int], None]
 ) -> bytes | None:
-    """Return the encoded report that left an ended order in `status`, or None if it is removed or beyond the limit.
+    """Return the encoded report that brought a terminal order to the state in `status`.
 
-    `charge` gets the cost of each read, in requests.
+    Return None if retention has removed the report, or if it lies beyond the search limit. `charge` is called with the
+    cost of each read, in requests.
     """
     search = LogSearch(0, stream.end)
     for position in search:
@@ -45,7 +48,10 @@ async def find_last_report(
 
 
 def _leads_to(record: UserStreamPayload, status: StatusReport) -> bool:
-    """Return whether a record left the order in `status`. A bust or a correction can change an order that has ended."""
+    """Return whether a record is the report that brought the order to the state in `status`.
+
+    The filled amounts must match too, because a bust or a correction can still change a terminal order.
+    """
     return (
         isinstance(record, OrderReport)
         and record.order_position == status.order_position

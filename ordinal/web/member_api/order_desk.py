@@ -1,4 +1,10 @@
-"""Runs a member's requests about orders, so that each can be retried (decision 138)."""
+"""Executes a member's order requests so that each is idempotent, and can safely be retried (decision 138).
+
+The ClOrdID is the idempotency key of an order or a replace. Its *outcome* is the report that used it up: an accept, a
+replace or a reject. If the outcome is already known, a request with the same terms is a retry and is answered from it.
+A request with other terms is a conflict. If no outcome is known, the request is sent over the token's FIX session, and
+sent again if that connection is lost. The matcher recognizes the duplicate.
+"""
 
 import asyncio
 import time
@@ -36,12 +42,15 @@ from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberRep
 from ordinal.web.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
-"""Time for which a request waits for the venue. An order or replace that has waited longer is not executed."""
+"""The timeout of a request. Also the age above which an order or replace is too stale to be executed."""
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
-"""Longer than a request can wait for funds."""
+"""The seconds to wait for the outcome of a parked request. A request never waits this long for its credit budget."""
 _REFUSAL_WAIT_S = 1
-"""Time to learn what a refused replace has left of its order. A busy venue must not delay the reject for longer."""
+"""The seconds to spend on looking up an order after a refused replace, which may have reduced or canceled it.
+
+It is short, so that a busy venue does not delay the reject for long.
+"""
 
 _Result = TypeVar("_Result")
 
@@ -52,11 +61,15 @@ class Attempt(NamedTuple):
     terms: object
     responses: asyncio.Future[Responses]
     is_resend: bool
-    """Whether it follows an attempt whose connection was lost, and which may have been executed."""
+    """Whether an earlier attempt lost its connection. That earlier attempt may have been executed."""
 
 
 class Lookup(NamedTuple):
-    """The orders with a ClOrdID, whether any request is known to have used it, and whether one may be forgotten."""
+    """The result of a lookup by ClOrdID.
+
+    `is_used` says that some request is known to have used the ID. `is_incomplete` says that an order with the ID may
+    have existed, but has been forgotten.
+    """
 
     orders: list[FoundOrder]
     is_used: bool
@@ -64,7 +77,7 @@ class Lookup(NamedTuple):
 
 
 class _Outcome(NamedTuple):
-    """The record that decides a request. If `is_own` is false, it answered an earlier request with the same ClOrdID."""
+    """The report that decides a request. `is_own` is false if it answered an earlier request with the same ClOrdID."""
 
     partition: str
     record: tape.Report
@@ -72,16 +85,19 @@ class _Outcome(NamedTuple):
 
 
 class _ChangeInDoubt(NamedTuple):
-    """A change that may have been sent. `remedy` says how to learn its outcome."""
+    """Marks a request that may have been executed. `remedy` tells the member how to find out its outcome."""
 
     remedy: str
 
 
 class OrderDesk:
-    """Serves one request, which `run` limits in time. `attempts` are the participant's, by ClOrdID.
+    """Serves one request of a member. Call the other methods inside `run`, which applies the timeout.
 
-    `charge` gets the cost of a search of the log, in requests. The request has arrived after `arrived_s`.
-    The methods raise ApiError. For a reject by the venue, its code is the reason, such as INSTRUMENT_HALTED.
+    `attempts` has the participant's unresolved orders and replaces, by ClOrdID. `charge` adds the cost of a log search
+    to the token's rate limit. `arrived_s` is the earliest time at which the request can have arrived.
+
+    The methods raise ApiError. If the venue rejects a request, the error code is the reject reason, such as
+    INSTRUMENT_HALTED.
     """
 
     def __init__(
@@ -101,7 +117,10 @@ class OrderDesk:
         self._timeout: asyncio.Timeout | None = None
 
     async def run(self, work: Callable[[], Awaitable[_Result]], is_read: bool = False) -> _Result:
-        """Load the participant's reports, and return the result of `work`. A read first waits for the latest ones."""
+        """Load the participant's reports, and return the result of `work`, all within MEMBER_REQUEST_TIMEOUT_S.
+
+        With `is_read`, first wait until the cache has every report that exists.
+        """
         self._timeout = asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S)
         try:
             async with self._timeout:
@@ -124,7 +143,7 @@ class OrderDesk:
         raise ApiError("not_ready", f"{problem}. This request has changed nothing; retry, or see /health/ready")
 
     def stop_timeout(self) -> None:
-        """End the time limit of `run`. Only work that has a limit of its own may call this."""
+        """Cancel the timeout of `run`. The caller must have a timeout of its own."""
         if self._timeout is not None:
             self._timeout.reschedule(None)
 
@@ -164,7 +183,10 @@ class OrderDesk:
     async def _explain_refusal(
         self, partition: str, reject: tape.ReplaceRejected, order_id: str, old_lots: int
     ) -> ApiError:
-        """Return the error for a refused replace, with what is left of the order, whose total was `old_lots`."""
+        """Return the error for a refused replace, which says what is left of the order.
+
+        `old_lots` is the order's total quantity before the replace.
+        """
         code, message = explain_reject(reject)
         self.stop_timeout()  # the outcome is known
         try:
@@ -184,7 +206,7 @@ class OrderDesk:
         return ApiError(code, message, {"order_id": order_id, "order": order})
 
     async def cancel(self, order_id: str) -> Order:
-        """Cancel an order unless it has been canceled, and return it. Its `reason` says what canceled it."""
+        """Cancel an order, unless it is canceled already, and return it. Its `reason` says what canceled it."""
         found = await self.find(order_id)
         while derive_status(found.record) != "canceled":
             message = requests.encode_cancel(order_id, _require_attributes(found), time.time_ns())
@@ -213,7 +235,7 @@ class OrderDesk:
         return sum(stream.mass_cancels.get(each, 0) for stream in self.reports.streams.values() for each in cl_ord_ids)
 
     async def find(self, order_id: str) -> FoundOrder:
-        """Return one of the participant's orders. The matcher is asked for one that has not changed recently."""
+        """Return one of the participant's orders. If it is not in the cache, ask the matcher for its status."""
         partition, position = split_order_id(order_id)
         while (found := self.reports.find_order(order_id)) is None:
             is_possible = partition in self.reports.streams and position != NO_ORDER
@@ -228,7 +250,7 @@ class OrderDesk:
         return await self._complete(found)
 
     async def _complete(self, found: FoundOrder) -> FoundOrder:
-        """Replace the matcher's status of an ended order with the order's own last report, if that can be found."""
+        """Return a terminal order's last report in place of a status report, if it can be found (`old_orders.py`)."""
         partition, status = found
         if not isinstance(status, tape.StatusReport) or status.leaves_qty:
             return found
@@ -238,7 +260,7 @@ class OrderDesk:
         return FoundOrder(partition, stream.find_order(status.order_position) or status)
 
     async def look_up(self, cl_ord_id: str) -> Lookup:
-        """Find the order of each partition that has or had a ClOrdID. The matcher is asked for an older one."""
+        """Find the orders that have or had a ClOrdID, at most one per partition. On a cache miss, ask the matcher."""
         results = [await self._look_up_in(stream, cl_ord_id) for stream in self.reports.streams.values()]
         orders = [await self._complete(order) for result in results for order in result.orders]
         return Lookup(orders, any(it.is_used for it in results), any(it.is_incomplete for it in results))
@@ -277,12 +299,18 @@ class OrderDesk:
                     streams[partition].is_listed |= response.reject_reason is None
 
     async def catch_up(self, partition: str) -> None:
-        """Wait until `reports` has all that a symbol partition has reported so far. A new response follows that."""
+        """Wait until `reports` has everything that a symbol partition has reported so far.
+
+        This sends a dummy status request. Its response follows all earlier reports in the user stream.
+        """
         while not await self._send(requests.encode_status_request(format_order_id(partition, 0))):
             pass  # the connection was lost
 
     def _encode_order(self, order: NewOrder) -> Message:
-        """Encode an attempt that is about to be sent. A disconnect may have happened since the request arrived."""
+        """Encode an order just before it is sent.
+
+        Raise ApiError if it has waited too long, or if it requires cancel on disconnect and that is off by now.
+        """
         if self._is_late():
             problem = f"the venue was busy, and the request may have waited for over {MEMBER_REQUEST_TIMEOUT_S} s"
             raise ApiError("not_ready", f"{problem}, so it was not sent; retry if you still want it")
@@ -292,21 +320,24 @@ class OrderDesk:
         return requests.encode_order(order, time.time_ns())
 
     def _encode_replace(self, cl_ord_id: str, order_id: str, order: OrderAttributes, new: Amendment) -> Message:
-        """Encode an attempt. A late one is sent too, or the order would stay on terms that the member has left."""
+        """Encode a replace just before it is sent, and mark it as stale if it is late.
+
+        A late replace is not dropped. The matcher must see it, so that the order cannot keep trading on its old terms.
+        """
         message = requests.encode_replace(cl_ord_id, order_id, order, new, time.time_ns())
         return requests.mark_stale(message, time.time_ns()) if self._is_late() else message
 
     async def _send(self, message: Message, remedy: str = "") -> Responses:
         await self._session.wait_until_ready()
         responses = self._session.send(message)
-        if remedy:  # only a change has one
+        if remedy:  # only a request that changes something has a remedy
             self._change_in_doubt = _ChangeInDoubt(remedy)
         return await asyncio.shield(responses)
 
     async def _execute_once(
         self, cl_ord_id: str, symbol: str, terms: object, encode: Callable[[], Message]
     ) -> _Outcome:
-        """Return the first outcome of a ClOrdID, and send the request if there is none."""
+        """Return the outcome of a ClOrdID. If none is known yet, send the request, and resend it until there is one."""
         attempts, remedy = self._attempts, f"repeat the request, or GET /api/v1/orders?client_order_id={cl_ord_id}"
         while (known := self.reports.find_outcome(cl_ord_id, symbol)) is None:
             if cl_ord_id in attempts:
@@ -329,11 +360,17 @@ class OrderDesk:
         return _Outcome(*known, is_own=False)
 
     def _is_late(self) -> bool:
-        """Return whether the request may have waited too long. The gateway counts an order's age only from here."""
+        """Return whether the request may have waited too long in the monitor.
+
+        The gateway cannot check this, because it measures an order's age only from when the monitor sends it.
+        """
         return self._arrived_s is not None and time.monotonic() - self._arrived_s > MEMBER_REQUEST_TIMEOUT_S
 
     def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
-        """Forget an attempt that has left no doubt, even if its request has timed out since."""
+        """Forget a finished attempt, unless the fate of its ClOrdID is still in doubt.
+
+        This is a callback of the attempt's future, so it runs even if the member's request has timed out.
+        """
         is_resolved = done.exception() is not None and not attempt.is_resend
         if not done.exception():
             for partition, response in done.result():
@@ -344,7 +381,7 @@ class OrderDesk:
             del self._attempts[cl_ord_id]
 
     async def _interpret(self, cl_ord_id: str, attempt: Attempt, partition: str, response: tape.Report) -> _Outcome:
-        """Return the outcome that a response states, or that of the earlier request to which it points."""
+        """Return the outcome for a response. If the ClOrdID was a duplicate, find the outcome of its first use."""
         reason = getattr(response, "reject_reason", None)
         if _uses_id(response) or (reason in ADMISSION_REJECTS and not attempt.is_resend):
             return _Outcome(partition, response, is_own=True)
@@ -355,9 +392,11 @@ class OrderDesk:
             try:  # the first request may be parked
                 await asyncio.wait_for(self.reports.wait_until(find_first), _PARKED_S)
             except TimeoutError:
-                await self.catch_up(partition)  # a stalled partition must not look like an old ID
+                # times out if the partition is stalled, which must not be reported as a conflict
+                await self.catch_up(partition)
         first = find_first()
-        if first is None and reason in ADMISSION_REJECTS:  # this says nothing about the attempt that was lost
+        # The gateway rejected the resend at admission. The earlier attempt may still have been executed.
+        if first is None and reason in ADMISSION_REJECTS:
             raise ApiError("not_ready", f"the request was sent again after a lost connection, and got {reason.name}")
         self._attempts.pop(cl_ord_id, None)
         if first is None and not isinstance(response, tape.OrderStatus):
@@ -365,15 +404,19 @@ class OrderDesk:
         return _Outcome(partition, first or response, is_own=False)
 
     def _is_retry(self, outcome: _Outcome, cl_ord_id: str, terms: object, fits_record: bool) -> bool:
-        """Return whether a request repeats the one with this outcome. The record decides if its terms are unknown."""
+        """Return whether a request has the same terms as the earlier request that got `outcome`.
+
+        The earlier terms are known only if this monitor sent them. Otherwise the result is `fits_record`, which says
+        whether the request matches the outcome's report.
+        """
         is_same = self.reports.streams[outcome.partition].compare_terms(cl_ord_id, terms)
         return fits_record if is_same is None else is_same
 
     async def _present_result(self, partition: str, record: tape.OrderReport, is_own: bool) -> Order:
-        """Return an order as its request has left it or, for a retry, as it is now."""
+        """Return the order's state right after the request and its immediate fills. A retry gets the current state."""
         stream = self.reports.streams[partition]
         if not is_own:
-            # `record` may say that the order is open, although it has ended and has left `stream` since.
+            # Look the order up. `record` may show it as open, although it has since ended and left the cache.
             return present_order(*await self.find(format_order_id(partition, record.order_position)))
         assert isinstance(record, tape.OrderChange)
         if record.ends_event:
@@ -385,7 +428,7 @@ class OrderDesk:
 
 
 def _uses_id(response: tape.Report) -> bool:
-    """Return whether a response is the outcome of a new ClOrdID. A status is not, nor is every reject."""
+    """Return whether a response has used up its ClOrdID. Status reports and some rejects do not."""
     if type(response) is tape.OrderRejected or type(response) is tape.ReplaceRejected:
         return Reject(response.reject_reason).consumes_cl_ord_id
     return type(response) is tape.OrderAccepted or type(response) is tape.OrderReplaced

@@ -1,6 +1,7 @@
 """Checks the terms of orders and replaces, and compares them, so that a retry is recognized. Sans-I/O.
 
-The checks here are those that FIX would leave out, because it has no field for a term or ignores its value.
+The gateway and the matcher do most of the validation. This module catches only the mistakes that they would not see,
+because FIX has no field for a term, or because they would ignore its value.
 """
 
 from datetime import UTC, datetime
@@ -19,7 +20,7 @@ from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, present_or
 _TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}
 _EARLIEST_EXPIRY, _LATEST_EXPIRY = datetime(2000, 1, 1, tzinfo=UTC), datetime(2262, 1, 1, tzinfo=UTC)
 _CHANGEABLE = Amendment.__struct_fields__[1:]
-"""All but the client_order_id."""
+"""The names of the fields that a replace can change: all fields of an amendment except `client_order_id`."""
 _NOT_INSTRUCTIONS = (
     "client_order_id",
     "require_cancel_on_disconnect",
@@ -33,11 +34,14 @@ _NOT_INSTRUCTIONS = (
     "type",
 )
 _INSTRUCTIONS = tuple(name for name in NewOrder.__struct_fields__ if name not in _NOT_INSTRUCTIONS)
-"""Any field that is added to an order, so that a request that differs only in it does not count as a retry."""
+"""The names of an order's instructions, such as its time in force.
+
+They are defined by exclusion, so that a new field of an order is compared by default when a retry is checked.
+"""
 
 
 class Terms(NamedTuple):
-    """An order's terms, in the groups that a reject repeats or omits."""
+    """An order's terms, for comparison. They are grouped because a reject repeats only some of the groups."""
 
     identity: tuple[object, ...]
     amounts: tuple[Decimal | None, ...]
@@ -46,7 +50,7 @@ class Terms(NamedTuple):
 
 
 def check_order(order: NewOrder) -> None:
-    """Raise ApiError unless an order's terms fit its type and side. A forgotten price is no market order."""
+    """Raise ApiError unless an order's terms fit its type and side. A missing price does not imply a market order."""
     for name, price, types in (
         ("price", order.price, ("limit", "stop_limit")),
         ("stop_price", order.stop_price, ("stop", "stop_limit")),
@@ -65,7 +69,7 @@ def check_amendment(new: Amendment) -> None:
     """Raise ApiError if an amendment is invalid for any order."""
     if all(value is None for value in astuple(new)[1:]):
         raise ApiError("invalid_request", f"nothing to change; give any of {', '.join(_CHANGEABLE)}")
-    # In FIX, a zero can mean that there is no value. The venue would then execute the rest of the request.
+    # Reject zeros here. In FIX a zero can mean "no value", so the venue would ignore the field and execute the rest.
     if _parse_amount(new.stop_price) == 0:
         raise ApiError("invalid_request", f"stop_price: {new.stop_price} is not a price; omit it, or give one")
     if _parse_amount(new.min_quantity) == 0:
@@ -106,7 +110,7 @@ def _parse_amount(amount: str | Decimal | None) -> Decimal | None:
 
 def list_terms(order: NewOrder | Order) -> Terms:
     """Return the terms of an order. They are equal for all ways to write the same numbers and times."""
-    price = None if order.type == "market_to_limit" else order.price  # the venue chooses that one
+    price = None if order.type == "market_to_limit" else order.price  # the venue sets the price of this type
     return Terms(
         (order.symbol, order.side, order.short_sale, order.account),
         (_parse_amount(order.quantity), _parse_amount(price), _parse_amount(order.stop_price)),
@@ -116,7 +120,7 @@ def list_terms(order: NewOrder | Order) -> Terms:
 
 
 def list_changes(source: Amendment | Order) -> tuple[object, ...]:
-    """Return the values that an amendment gives, with None for the others, or the same values of an order."""
+    """Return the values of the changeable fields of an amendment or an order. A field that is omitted gives None."""
     return tuple([_read_term(source, name) for name in _CHANGEABLE])
 
 
@@ -131,10 +135,13 @@ def _read_term(source: NewOrder | Amendment | Order, name: str) -> object:
 
 
 def has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
-    """Return whether an order's earliest known record fits a request. A reject may repeat only some of the terms."""
+    """Return whether a request has the same terms as `record`, the earliest known report of an order.
+
+    A reject may repeat only some of the terms. Only those are compared then.
+    """
     known = present_order(partition, record)
     reported, requested = list_terms(known), list_terms(order)
-    if known.client_order_id != order.client_order_id:  # a replace may have changed all the others
+    if known.client_order_id != order.client_order_id:  # the order was replaced, so compare only what cannot change
         return (known.symbol, known.side, known.account) == (order.symbol, order.side, order.account)
     if known.quantity is None:
         return reported.identity == requested.identity
@@ -146,8 +153,11 @@ def has_terms(partition: str, record: OrderState, order: NewOrder) -> bool:
 
 
 def has_change(partition: str, record: tape.OrderReport | tape.ReplaceRejected, order_id: str, new: Amendment) -> bool:
-    """Return whether the record of a replace fits an amendment. The venue raises a total to the filled quantity."""
-    if isinstance(record, tape.ReplaceRejected):  # it repeats no amounts
+    """Return whether the report of a replace matches an amendment.
+
+    If the amendment's quantity is below the filled quantity, the report has the filled quantity instead.
+    """
+    if isinstance(record, tape.ReplaceRejected):  # a reject has no amounts, so only the order can be compared
         return record.order_position is None or format_order_id(partition, record.order_position) == order_id
     replaced = present_order(partition, record)
     quantity = new.quantity and max(Decimal(new.quantity), Decimal(replaced.filled_quantity))

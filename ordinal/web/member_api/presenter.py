@@ -39,7 +39,7 @@ TIMES_IN_FORCE: Mapping[int, Any] = {each: each.name.lower() for each in TimeInF
 }
 SELF_TRADE_MODES: Mapping[SelfTradeMode, Any] = {each: each.name.lower() for each in SelfTradeMode}
 SELL_SIDES: Mapping[int, Any] = {Side.SELL: "no", Side.SELL_SHORT: "yes", Side.SELL_SHORT_EXEMPT: "exempt"}
-"""The `short_sale` of each."""
+"""The value of the JSON field `short_sale` for each kind of sell side."""
 _STATUSES: Mapping[OrdStatus, Any] = {each: each.name.lower() for each in OrdStatus} | {
     OrdStatus.PARTLY_FILLED: "partially_filled"
 }
@@ -64,16 +64,19 @@ _EVENTS: Mapping[type, EventKind] = {
     user_stream.Fill: "fill",
     user_stream.FillAmended: "correction",
 }
-"""The records that are events of orders. The others answer status requests and mass requests."""
+"""The event name for each record type that is an order event. Other records answer status and mass requests."""
 _REPORTS_WITH_STATUS = (tape.StatusReport, user_stream.FillAmended)
 _BUY = Side.BUY  # looking up an enum member is slow
 _NO_OPTIONS = OrderOptions()
 as_number = cast(Callable[[str], Decimal], str)
-"""Keeps a number as text. Its JSON is that of a Decimal, except that a small Decimal would get an exponent."""
+"""Passes decimal text off as a Decimal for the type checker, without converting it.
+
+The JSON is the same, except that a real Decimal would be written with an exponent if it is very small.
+"""
 
 
 _present_time = lru_cache(maxsize=16)(to_datetime)
-"""The reports of one event, and their reply, have the same time."""
+"""`to_datetime` with a cache. All reports of one event, and the reply to its request, have the same time."""
 
 
 def _present_date(number: int) -> date:
@@ -161,7 +164,7 @@ def present_order(partition: str, record: OrderState) -> Order:
 
 
 def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
-    """Return an order that has no ticks and lots, with the amounts that its reject repeats."""
+    """Return a rejected order that was never converted to ticks and lots, using the FIX values in its reject."""
     fields = (field.partition("=") for field in record.amounts.decode("latin-1").split("\x01"))
     amounts = {tag: as_number(value) for tag, _, value in fields}
     return Order(
@@ -231,7 +234,10 @@ def present_news(record: NewsDelivered) -> News:
 
 
 def present_loss(loss: RecordsLost) -> News:
-    """Describe a data loss as a news item, without the operator's reason. `next_id` is its time in microseconds."""
+    """Describe a data loss as a news item, without the operator's reason.
+
+    `loss.next_id` is a time in microseconds, so it serves as both the item's ID and its time.
+    """
     return News(
         f"{loss.next_id:016x}",
         _present_time(loss.next_id * MICROSECOND_NS),

@@ -1,6 +1,7 @@
-"""Words the venue's rejects for the member API: a field has its JSON name, and nothing refers to FIX. Sans-I/O.
+"""Rewords the venue's rejects for the member API, with JSON field names and no FIX terms. Sans-I/O.
 
-The sentences come from the gateway's table. The details are in the log, where they were written for FIX.
+A reject's text has two parts, and both were written for FIX. The sentence comes from the gateway's table of reject
+reasons, and the detail from the reject's record.
 """
 
 import re
@@ -35,7 +36,7 @@ _DETAILS_WITH_FIX_VALUES = (
     RejectReason.INVALID_EXPIRY,
     RejectReason.ORDER_MISMATCH,
 )
-"""Their details have FIX's codes, such as "side 1", or its format of a time."""
+"""The reject reasons whose details are left out, because they quote FIX values such as "side 1" or a FIX timestamp."""
 _SCRIPTED_TEXT = re.compile(r"(?:^|\x01)58=([^\x01]+)")
 
 
@@ -46,7 +47,7 @@ def translate(text: str) -> str:
 
 
 def describe_reject(reason: RejectReason, detail: str = "") -> str:
-    """Return the `message` of a reject. `detail` is that of its record, which a FIX session may have caused."""
+    """Return the `message` of a reject. `detail` comes from the reject's record, and may use FIX terms."""
     mapping = REJECT_MAPPINGS[reason]
     sentence = mapping.api_sentence or translate(mapping.sentence)
     detail = "" if reason in _DETAILS_WITH_FIX_VALUES else translate(detail)
@@ -54,7 +55,10 @@ def describe_reject(reason: RejectReason, detail: str = "") -> str:
 
 
 def explain_scripted_reject(fix_fields: str) -> tuple[str, str]:
-    """Return the code and the message in the Text(58) of a sandbox's step. The text need not start with a code."""
+    """Return the code and the message of a reject that a sandbox rule has scripted.
+
+    They come from Text(58), which has the form `CODE: message`, or is only a message.
+    """
     if (text := _SCRIPTED_TEXT.search(fix_fields)) is None:
         return RejectReason.SCRIPTED.name, describe_reject(RejectReason.SCRIPTED)
     written = text[1].encode("latin-1", "replace").decode(errors="replace")  # a record has one character for each byte

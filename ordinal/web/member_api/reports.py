@@ -40,17 +40,21 @@ from ordinal.api.member_messages import START, News
 from ordinal.web.member_api.presenter import OrderState, describe_loss, present_loss
 
 MEMBER_HISTORY = 1_000
-"""The outcomes of requests, and the ended orders, that are kept per participant and symbol partition."""
+"""The number of request outcomes, and of terminal orders, that are cached per participant and symbol partition."""
 BATCH_RECORDS = 256
-"""The most records of one read. This many of the latest are kept, so that a reader that keeps up needs no read."""
+"""The most records in one read of the log.
+
+Each stream also caches this many of its latest records, so a WebSocket that keeps up never reads the log.
+"""
 _LOADED_RECORDS = 5 * MEMBER_HISTORY
 
 NEWS = "news"
 LOSS = "loss"
 Positions = dict[str, int]
-"""A position in each of a participant's user streams, by symbol partition, and under NEWS one in its news stream.
+"""The contents of a cursor: a position in each of a participant's user streams, by symbol partition.
 
-Stream positions are used again after a data loss. From then on, LOSS therefore has the `next_id` of the latest loss.
+There are two special keys. NEWS has the position in the news stream. LOSS is present after a data loss, and has the
+`next_id` of the latest loss. Stream positions are reused after a loss, so LOSS is needed to recognize older cursors.
 """
 Outcome = OrderState | tape.ReplaceRejected
 """The record that has used up a ClOrdID."""
@@ -64,9 +68,9 @@ class _Request:
 
     outcome: bytes
     result: bytes
-    """The order's last record of the same event: the outcome itself, an immediate fill, or a cancel of the rest."""
+    """The order's last report in the same event: the outcome itself, an immediate fill, or a cancel of the rest."""
     terms_hash: int | None = None
-    """Known only if this monitor sent the request."""
+    """The hash of the request's terms. It is None unless this monitor sent the request."""
 
 
 class FoundOrder(NamedTuple):
@@ -92,12 +96,15 @@ class ReportedTrades(NamedTuple):
 
 
 def format_cursor(positions: Mapping[str, int]) -> str:
-    """Return the cursor of these positions. It names the news stream only once that has an item."""
+    """Return positions as the text of a cursor. The news stream is left out while its position is 0."""
     return ",".join([f"{name}:{position}" for name, position in positions.items() if position or name != NEWS])
 
 
 class ReportStream:
-    """What one user stream says up to `end`. Old records are kept encoded, which takes a third of the memory."""
+    """A cache of the orders and request outcomes in one user stream, up to the position `end`.
+
+    Old records are kept encoded, which takes a third of the memory.
+    """
 
     def __init__(self, partition: str, participant: str, run_suffix: str = "") -> None:
         self.partition = partition + run_suffix
@@ -107,7 +114,10 @@ class ReportStream:
         self.open: dict[int, tape.OrderReport] = {}
         """The latest record of each open order, by its position."""
         self.is_listed = False
-        """Whether `open` also has the orders that have not changed since the records that were loaded."""
+        """Whether `open` is complete, because a mass status request has listed the open orders.
+
+        Until then, it lacks the orders whose latest report is older than the records that were loaded.
+        """
         self.latest: deque[bytes] = deque(maxlen=BATCH_RECORDS)
         self._has_skipped = False
         self._open_ids: dict[str, int] = {}
@@ -124,12 +134,12 @@ class ReportStream:
 
     @property
     def has_all_orders(self) -> bool:
-        """Whether it is certain that no ended order is missing."""
+        """Whether the cache certainly has every terminal order of the stream."""
         return not self._has_skipped and len(self._ended) < MEMBER_HISTORY
 
     @property
     def has_all_requests(self) -> bool:
-        """Whether it is certain that no order is missing, nor the outcome of any order or replace."""
+        """Whether the cache certainly has every order of the stream, and the outcome of every order and replace."""
         return self.has_all_orders and len(self._requests) < MEMBER_HISTORY
 
     @property
@@ -171,7 +181,7 @@ class ReportStream:
         return record
 
     def skip_to(self, position: int) -> None:
-        """Continue after old or removed records. Forget the open orders, which those may have changed."""
+        """Skip ahead to `position`. Forget the open orders, because the skipped records may have changed them."""
         self._has_skipped |= position > self.end
         self.end = position
         self.latest.clear()
@@ -182,7 +192,7 @@ class ReportStream:
         position = record.order_position
         is_status = isinstance(record, tape.StatusReport)
         if is_status and (position in self.open or position in self._ended):
-            return  # the earlier record has the time and the reason of the last change
+            return  # keep the cached report: unlike a status, it has the time and reason of the last change
         if (before := self.open.get(position)) is not None:
             self._open_ids.pop(before.cl_ord_id, None)
         if record.leaves_qty:
@@ -193,7 +203,7 @@ class ReportStream:
             _remember(self._ended, position, payload)
 
     def replace_status(self, status: tape.StatusReport, last_report: bytes) -> None:
-        """Keep the last report of an ended order in place of its status, unless the order has changed since."""
+        """Cache a terminal order's last report in place of its status report, unless the order has changed since."""
         if self.find_order(status.order_position) in (status, None):
             _remember(self._ended, status.order_position, last_report)
 
@@ -209,12 +219,12 @@ class ReportStream:
         return self.open[self._open_ids[cl_ord_id]] if cl_ord_id in self._open_ids else None
 
     def find_result(self, outcome: tape.OrderReport) -> tape.OrderReport:
-        """Return the state in which an accepted order or replace has left its order, without any later change."""
+        """Return the order's state right after an accepted order or replace, including its immediate fills."""
         request = self._requests.get(outcome.cl_ord_id)
         return outcome if request is None else cast(tape.OrderReport, decode_user_stream(request.result))
 
     def note_terms(self, cl_ord_id: str, terms: object) -> None:
-        """Remember the terms of the request that has used up a ClOrdID. Its record need not repeat them."""
+        """Remember the terms of the request that has used up a ClOrdID, because its report may not repeat them all."""
         if (request := self._requests.get(cl_ord_id)) is not None:
             request.terms_hash = hash(terms)
 
@@ -246,9 +256,9 @@ def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> N
 
 
 class MemberReports:
-    """A participant's user streams and its news stream. They are current once `load` has returned.
+    """The caches of a participant's user streams and of its news stream. They are current once `load` has returned.
 
-    Only a sandbox has a `run_suffix`, which it adds to the partition in each ID and cursor.
+    `run_suffix` is empty except in a sandbox, which appends it to the partition name in each ID and cursor.
     """
 
     def __init__(
@@ -261,20 +271,20 @@ class MemberReports:
         self.by_name = {stream.name: stream for stream in self.event_streams.values()}
         self.reader = reader
         self.sessions: dict[str, Callable[[str, tape.Report], None]] = {}
-        """By CompID: what receives the responses to a session's requests, with their symbol partitions."""
+        """By CompID, the callback that gets each report of a token's session, with its symbol partition."""
         self.readers: set[asyncio.Event] = set()
-        """Set after new records."""
+        """The events of the tasks that wait for records. All are set whenever records arrive."""
         self._loading = asyncio.Lock()
         self._is_loaded = False
 
     @property
     def ends(self) -> Positions:
         """The positions after the latest records."""
-        return {name: stream.end for name, stream in self.event_streams.items()} | self.loss_mark
+        return {name: stream.end for name, stream in self.event_streams.items()} | self.loss_entry
 
     @property
-    def loss_mark(self) -> Positions:
-        """What every cursor has besides its positions. It is empty unless the venue has lost data."""
+    def loss_entry(self) -> Positions:
+        """The LOSS entry that every cursor must have. It is empty unless the venue has lost data."""
         return {LOSS: self.reader.losses[-1].next_id} if self.reader.losses else {}
 
     def parse_cursor(self, cursor: str) -> Positions:
@@ -285,9 +295,9 @@ class MemberReports:
         missed = [loss for loss in self.reader.losses if loss.next_id > known_loss]
         if missed and cursor != START:
             raise ApiError("position_lost", f"cursor: {cursor} is from before a data loss. {describe_loss(missed[0])}")
-        if len(positions) > len(self.event_streams) or known_loss > self.loss_mark.get(LOSS, 0):
+        if len(positions) > len(self.event_streams) or known_loss > self.loss_entry.get(LOSS, 0):
             raise ApiError("invalid_request", "cursor: is not one of this venue; use one that it has sent")
-        return positions | self.loss_mark
+        return positions | self.loss_entry
 
     def find_order(self, order_id: str) -> FoundOrder | None:
         """Return an open or recently ended order."""
@@ -296,9 +306,10 @@ class MemberReports:
         return None if record is None else FoundOrder(partition, record)
 
     def find_outcome(self, cl_ord_id: str, symbol: str) -> tuple[str, Outcome] | None:
-        """Return the symbol partition and the record that has used up a ClOrdID, if that is known.
+        """Return the symbol partition and the report that has used up a ClOrdID, if the cache has it.
 
-        Each partition can have one, because the matchers check IDs separately. The one about `symbol` is preferred.
+        Each matcher checks IDs separately, so several partitions can have such a report. A report for `symbol` is
+        preferred.
         """
         other = None
         for partition, stream in self.streams.items():
@@ -309,7 +320,7 @@ class MemberReports:
         return other
 
     def extend(self, stream: ReportStream, first: int, payloads: list[bytes]) -> None:
-        """Apply those of the records from position `first` that follow the stream's end without a gap."""
+        """Apply records that start at position `first`. Skip any that are known, and ignore all if there is a gap."""
         if first > stream.end:
             return  # `load` reads them
         for payload in payloads[stream.end - first :]:
@@ -340,22 +351,25 @@ class MemberReports:
             self._is_loaded = True
 
     async def wait_until_current(self) -> None:
-        """Wait for every report that exists now. Another monitor, or a FIX session, may have delivered it already."""
+        """Wait until the cache has every report that exists now.
+
+        The member may already have seen a report through another monitor or a FIX session, and a read must include it.
+        """
         reader, streams = self.reader, self.streams.values()
         names = tuple(stream.name for stream in streams)
         ends = (await retry_until_connected(lambda: reader.client.state(reader.partition, names))).stream_ends
         await self.wait_until(lambda: all(stream.end >= ends.get(stream.name, 0) for stream in streams))
 
     async def read(self, stream: ReportStream, first: int, end: int) -> list[bytes]:
-        """Return the records from `first` to `end`, which is at most the stream's. Raises HistoryRemovedError."""
+        """Return the records from `first` to `end`, which must not exceed `stream.end`. Raises HistoryRemovedError."""
         if (offset := first - stream.end + len(stream.latest)) >= 0:
             return list(islice(stream.latest, offset, offset + end - first))
         return await self._read_log(stream, first, end)
 
     async def skip_removed(self, stream: ReportStream, first: int, end: int) -> int:
-        """Return the retained position after a gap at or beyond `first`, or `end`.
+        """Skip the first range of removed records at or after `first`. Return the position after it, or at most `end`.
 
-        The record at `first` itself may remain, because retention keeps whole chunks of the log.
+        The removed range need not start at `first`, because retention keeps whole chunks of the log.
         """
         with contextlib.suppress(HistoryRemovedError):
             async for _ in read_records(self.reader.client, self.reader.partition, stream.name, first, end):
@@ -378,19 +392,23 @@ class MemberReports:
 
 
 class UserPartitionReader:
-    """Follows a user partition from its live edge, as a gateway does (architecture, rule 3). `streams` narrows it."""
+    """Follows a user partition from its live edge, as a gateway does (architecture, rule 3).
+
+    If `streams` is given, only those streams are read.
+    """
 
     def __init__(self, partition: str, client: StreamClient, streams: tuple[str, ...] | None = None) -> None:
         self.partition = partition
         self.client = client
         self.ends: dict[str, int] = {}
-        """By user stream."""
+        """The end of each user stream."""
         self.members: dict[str, MemberReports] = {}
         self.subscribed = asyncio.Event()
         self.losses: list[RecordsLost] = []
         """The venue's data losses, oldest first, once `load` has returned."""
         self._is_loaded = False
-        # Without `wants`, the local engine would also deliver the records that bind new streams, but not their end.
+        # The last argument, `wants`, is a filter on stream names. Without it, the local engine would also deliver the
+        # records that bind new streams. It reports no end for their stream, so they would look like a gap.
         client.subscribe(partition, self, SEQUENCED, None, streams, None if streams is None else streams.__contains__)
 
     @property
@@ -421,7 +439,7 @@ class UserPartitionReader:
         end = self.ends.get(run.stream, 0)
         if run.first > end:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {end}")
-        if run.stream == LOSS_STREAM:  # the monitor has outlived the log, and must load everything again
+        if run.stream == LOSS_STREAM:  # a data loss while the monitor was running: it must load everything again
             raise ReadGapError(f"{self.partition} has lost records")
         self.ends[run.stream] = max(end, run.first + len(run.payloads))
         member = self.members.get(run.stream.partition("/")[2].partition("/")[0])

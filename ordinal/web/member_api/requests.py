@@ -1,4 +1,7 @@
-"""Encodes the requests of the member API as FIX messages. Sans-I/O: the schemas have kept delimiters out of them."""
+"""Encodes the requests of the member API as FIX messages. Sans-I/O.
+
+Values need no escaping, because the request schemas allow no FIX delimiter in them.
+"""
 
 import secrets
 from datetime import UTC
@@ -21,11 +24,11 @@ _TIMES_IN_FORCE = {None: None} | {name: str(int(value)) for value, name in TIMES
 _POST_ONLY = "6"
 _ONE_SYMBOL, _ALL_ORDERS = "1", "7"
 _STALE_AGE_NS = 60 * SECOND_NS
-"""More than the `stale_after_s` of a token's session, which has the default."""
+"""The age that `mark_stale` gives a replace. It exceeds the default `stale_after_s`, which a token's session has."""
 
 
 def generate_id() -> str:
-    """Return an ID for a request that has none of the member's."""
+    """Return a random ID for a request for which the member has given no ClOrdID."""
     return f"api-{secrets.token_hex(10)}"
 
 
@@ -70,7 +73,7 @@ def _identify_order(cl_ord_id: str, order_id: str, order: OrderAttributes) -> di
 
 
 def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: Amendment, wall: UtcNs) -> Message:
-    """Encode an OrderCancelReplaceRequest(G). The order keeps the values that it omits."""
+    """Encode an OrderCancelReplaceRequest(G). Terms that the amendment omits are left out, and stay unchanged."""
     fields = _identify_order(cl_ord_id, order_id, order) | {Tag.ORD_TYPE: ORDER_TYPE_CODES[order.order_type]}
     if new.short_sale is not None and order.side is not Side.BUY:
         fields[Tag.SIDE] = _SELL_SIDES[new.short_sale]
@@ -78,7 +81,7 @@ def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: A
 
 
 def mark_stale(replace: Message, wall: UtcNs) -> Message:
-    """Return a replace as an old resend. The matcher then rejects it with STALE_ORDER.
+    """Make a replace look like the resend of an old message, so that the matcher rejects it with STALE_ORDER.
 
     As for any stale cancel/replace, the order is reduced or canceled if it exceeds the new terms.
     """
@@ -105,7 +108,7 @@ def encode_mass_cancel(cl_ord_id: str, symbol: str | None, side: str | None, wal
 
 
 def encode_status_request(order_id: str) -> Message:
-    """Encode an OrderStatusRequest(H). Beside an OrderID, the other required fields are ignored."""
+    """Encode an OrderStatusRequest(H) by OrderID. The other required fields are ignored, so they get dummy values."""
     return _encode(
         tags.ORDER_STATUS_REQUEST, {Tag.ORDER_ID: order_id, Tag.CL_ORD_ID: "-", Tag.SYMBOL: "-", Tag.SIDE: "1"}
     )

@@ -42,15 +42,15 @@ from ordinal.web.member_api.statement import StatementQuery, StatementReader
 from ordinal.web.valuation import Valuer
 
 READ_COST = 20
-"""The number of requests that a list counts as."""
+"""The cost of a request for a list, in requests, for the token's rate limit."""
 _BALANCES_COST = 5
-"""The same for balances and positions, which are short, and which a bot may read before each order."""
+"""The cost of a request for balances or positions. It is lower, because a bot may read them before each order."""
 _ENTRIES_PER_REQUEST = 2
-"""The entries of a statement that count as one more request."""
+"""The number of statement entries that cost as much as one request."""
 
 
 class Context(NamedTuple):
-    """One request of a member token. `charge` counts its work as a number of further requests."""
+    """The context of one request of a member token. `charge` adds a cost, in requests, to the token's rate limit."""
 
     token: Token
     desk: OrderDesk
@@ -58,16 +58,16 @@ class Context(NamedTuple):
     statements: StatementReader
     charge: Callable[[int], None]
     turns: PacedQueue
-    """For work that is too long to do at once."""
+    """The queue that paces long work, such as encoding a long list in slices."""
 
     @property
     def holder(self) -> str:
-        """Whose turns the request takes."""
+        """The name of the token holder, under which the request waits in shared queues."""
         return name_holder(self.token)
 
     async def read_balances(self) -> Booked:
         """Return the participant's balances, once the ledger has booked all the trades that were reported."""
-        # Later trades are left out, or a member that trades all the time would never get an answer.
+        # Wait only for the trades reported so far. Otherwise a member that trades all the time would get no answer.
         reported = {partition: stream.trades for partition, stream in self.desk.reports.streams.items()}
         return await self.valuer.read_balances(present_member(self.token).participant, partial(is_booked, reported))
 
@@ -190,7 +190,8 @@ async def get_own_positions(context: Context, parameters: _BalancesQuery) -> Val
 async def get_own_statement(context: Context, parameters: StatementQuery) -> Statement:
     """List the changes of the participant's balances in a range of trading days, newest first, between two balances."""
     participant = present_member(context.token).participant
-    context.desk.stop_timeout()  # a replay has a low priority, so on a busy machine it needs longer than an order may
+    # A statement has its own, longer timeout. It may need a replay of the log, which runs at a low priority.
+    context.desk.stop_timeout()
     statement = await context.statements.read(participant, parameters, context.read_balances)
     context.charge(len(statement.entries) // _ENTRIES_PER_REQUEST)
     return statement
@@ -228,4 +229,4 @@ COSTS = {
     get_own_balances: _BALANCES_COST,
     get_own_positions: _BALANCES_COST,
 }
-"""By handler, for those that count as more than one request."""
+"""The cost of each handler for the rate limit, in requests. Any other handler costs 1."""

@@ -30,13 +30,13 @@ from ordinal.web.valuation import Valuer
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
 """Size of a token's unfinished requests and responses at which further requests are rejected."""
 _BYTES_PER_REQUEST = 4_096
-"""The size of a response that counts as one more request. Long lists would otherwise keep the event loop busy."""
+"""The response bytes that cost one more request in the rate limit. Long lists could otherwise keep the loop busy."""
 _BACKLOG_PERCENT = 30
 """The share of the event loop for long lists, and for WebSockets that are catching up."""
 
 
 class MemberApi:
-    """The routes and the WebSocket. `timeout_ms` is the time that a client may keep a request waiting."""
+    """Serves the member API's routes and its WebSocket. `timeout_ms` is the timeout for a client that stalls."""
 
     def __init__(self, monitor: Monitor, members: Members, valuer: Valuer, timeout_ms: int) -> None:
         self._monitor = monitor
@@ -97,7 +97,8 @@ class MemberApi:
         return await _run_charged(access, desk, partial(route.call, context, parameters, body), route.method == "GET")
 
     async def _serve_news(self, route: Route, request: web.Request) -> web.StreamResponse:
-        if "Authorization" in request.headers:  # with a wrong token, a member must not silently miss its own items
+        # Reject a wrong token. If it counted as no token, a member would silently miss its private news.
+        if "Authorization" in request.headers:
             return await self._news_guard.serve(replace(route, role="viewer", scoped=True), request, self._identify)
         result = await self._list_news(route, None, list_parameters(request), b"")
         return await send_result(request, result, self._timeout_ms)

@@ -33,9 +33,12 @@ from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
 
 STATEMENT_READS = 2
-"""Pages that are read from the ledger at once. The members take turns."""
+"""The most pages that are read from the ledger at once. Members take turns at these slots."""
 REMEMBERED_PAGES = 256
-"""The pages whose opening balances are kept, so that the next page needs no replay of the log."""
+"""The number of pages whose opening balances are cached.
+
+They are the closing balances of the next, older page, which then needs no replay of the log.
+"""
 _YEARS = range(1971, 2200)
 
 _KINDS: dict[object, EntryKind] = {
@@ -78,14 +81,14 @@ class StatementQuery(Request, frozen=True):
 
 
 class _Page(NamedTuple):
-    """Transactions, newest first, and the id of the account's previous one, or 0."""
+    """A page of an account's transactions, newest first. `previous` is the id of the next older one, or 0 if none."""
 
     transactions: list[Transaction]
     previous: int
 
 
 class CalendarVersion(NamedTuple):
-    """What the trading days depend on: the plan log's latest calendar, and how often venue time has gone back."""
+    """The cache key of the trading calendar: the plan log's latest calendar, and how often venue time was set back."""
 
     record: CalendarSet
     steps_back: int
@@ -102,7 +105,7 @@ class StatementReader:
         self._replay = replay
         self._turns = FairQueue(STATEMENT_READS)
         self._remembered: dict[tuple[str, int], Mapping[str, str]] = {}
-        """Totals by account and by the transaction after which it had them, oldest first."""
+        """The cached total balances after a transaction, by account and transaction id. Oldest entry first."""
 
     async def read(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
@@ -163,11 +166,14 @@ class StatementReader:
         return start, end
 
     async def _read_calendar(self, account: str) -> PublishedCalendar:
-        """Return the calendar that all readers use. The plan log does not say when a change reached the partitions."""
+        """Return the trading calendar with all its changes. It is read from the log, and cached until it changes.
+
+        The monitor's copy of the plan log is not enough, because it does not say when a change reached the partitions.
+        """
         version = self._get_version()
         if self._calendar is not None:
             known, calendar = self._calendar
-            # An equal record is not enough, because the operator may have changed the calendar and changed it back.
+            # Compare the records by identity too. The operator may have changed the calendar and then changed it back.
             if known.record is version.record and known == version and calendar.days.follows(version.record):
                 return calendar
         calendar = cast(PublishedCalendar, await self._replay.run(account, answer_log_query, CalendarQuery()))
@@ -177,7 +183,10 @@ class StatementReader:
     async def _read_first_page(
         self, account: str, end: datetime | None, limit: int, booked: Booked
     ) -> tuple[Mapping[str, str], _Page]:
-        """Return the totals at `end`, and the transactions before. Only later entries make a replay necessary."""
+        """Return the total balances at the time `end`, and the page of transactions before it.
+
+        The current balances are used if the account has no transaction since `end`. Otherwise the log is replayed.
+        """
         if booked.last_transaction is not None:
             page = await self._read_page(account, booked.last_transaction, limit)
             if end is None or not booked.last_transaction or (page.transactions and page.transactions[0].time < end):
@@ -201,13 +210,13 @@ class StatementReader:
         return totals, page
 
     async def _read_page(self, account: str, newest: int, limit: int) -> _Page:
-        """Return the transactions from `newest` back. There are none if retention has removed that one."""
+        """Return a page that goes back from the transaction `newest`. It is empty if retention has removed `newest`."""
         if not newest:
             return _Page([], 0)
         if self._turns.count(account) >= QUERIES_PER_HOLDER:
             problem = f"{account} has {QUERIES_PER_HOLDER} unfinished requests for statements"
             raise ApiError("overloaded", f"{problem}; retry when one has been answered")
-        cursor = msgspec.msgpack.encode(newest).hex()  # the ledger's cursor is the id
+        cursor = msgspec.msgpack.encode(newest).hex()  # the ledger API's cursor is the encoded transaction id
         try:
             async with self._turns.take_turn(account):
                 page = await self._ledger.read(lambda ledger: ledger.list_history(account, cursor, limit))
@@ -218,7 +227,7 @@ class StatementReader:
         return _Page(page.items, msgspec.msgpack.decode(bytes.fromhex(page.next), type=int) if page.next else 0)
 
     async def _is_before(self, account: str, transaction: int, time: datetime) -> bool:
-        """Return whether a removed transaction is known to precede a time."""
+        """Return whether a transaction that retention has removed is known to be from before `time`."""
         try:
             return (await self._find_past(BalancesQuery(account, time))).last_transaction >= transaction
         except ApiError as error:
@@ -235,7 +244,7 @@ def present_entries(account: str, transaction: Transaction) -> list[StatementEnt
     operation = transaction.operation
     symbol = operation["asset"] if operation["type"] == "convert_positions" else operation.get("symbol")
     price = operation.get("price")
-    # The memo of a transfer or a hold often names the other side.
+    # Show the memo only if no other member is involved. The memo of a transfer or a hold often names the other side.
     is_external = operation["type"] in ("deposit", "withdrawal", "reversal") and all(
         entry.account in (account, *RESERVED_ACCOUNTS) for entry in transaction.entries
     )
@@ -265,7 +274,7 @@ def _classify(entry: Entry, operation: Mapping[str, object]) -> EntryKind:
     steps = operation.get("operations")
     if isinstance(steps, list):
         is_credit = not entry.amount.startswith("-")
-        for step in steps:  # a chain does not say which step made an entry
+        for step in steps:  # a chain does not say which step made an entry, so look for a step that matches it
             is_same = (step.get("asset"), step.get("amount")) == (entry.asset, entry.amount.removeprefix("-"))
             holder = step.get("account") or step.get("target" if is_credit else "source")
             if (

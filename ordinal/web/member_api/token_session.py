@@ -28,21 +28,28 @@ from ordinal.web.member_api.reports import MemberReports
 from ordinal.web.member_api.requests import encode_list_request, generate_id
 
 MEMBER_PENDING_REQUESTS = 1_000
-"""Unanswered requests of one token. A further one is rejected."""
+"""The most unanswered requests of one token. A further one is rejected."""
 _RETRY_S = 0.2
 _READ_INTERVAL_S = 0.1
-"""No request waits for the gateway's reports, so they are read in batches (architecture, rule 16)."""
+"""The pause between reads from the gateway.
+
+Responses come from the user streams, so no request waits for the gateway's copies of the reports. These can be read in
+batches (architecture, rule 16).
+"""
 _LARGE_BATCH = 100
-"""After this many messages, the next read is not delayed, so that the gateway's output does not pile up."""
+"""The number of messages in one read from which the pause is skipped, so that the gateway's output does not pile up."""
 _SLICE_BYTES = 32 * 1024
-"""The gateway's output that is processed in one turn."""
+"""The most bytes from the gateway that are processed in one turn."""
 _HEART_BT_INT = 10
 _WATCHED_HEART_BT_INT = 2
-"""With cancel on disconnect, the gateway must soon notice a monitor that hangs."""
+"""The HeartBtInt(108) with cancel on disconnect. It is short, so that the gateway soon notices a hung monitor."""
 _CANCEL_ON_DISCONNECT = Tag.CANCEL_ON_DISCONNECT + b"=Y\x01"
 _SENDING_TIME_ACCURACY = str(SessionRejectReason.SENDING_TIME_ACCURACY.reason).encode()
 _LIMITS = Limits(logon_timeout_s=60)
-"""A gateway refuses a Logon that it cannot serve. Giving up on a busy one would only add another Logon to its work."""
+"""The session's limits, with a long Logon timeout.
+
+A gateway that cannot serve a Logon refuses it, so a silent gateway is only busy. A retry would add to its work.
+"""
 _DICTIONARY = DataDictionary(b"FIX.4.4")
 
 Responses = list[tuple[str, tape.Report]]
@@ -73,7 +80,10 @@ class _ReaderInTurns(asyncio.StreamReader):
 
 
 class TokenSession:
-    """Logs on when it is needed, with a sequence reset. The Logon has the token's hash, which must be current."""
+    """A token's FIX session with a gateway. It logs on when a request needs it, always with a sequence reset.
+
+    The password in the Logon is the token's hash, so a revoked token cannot log on.
+    """
 
     def __init__(
         self, comp_id: str, token_hash: str, gateways: Gateways, reports: MemberReports, is_disabled: Callable[[], bool]
@@ -91,13 +101,16 @@ class TokenSession:
         self._connection: asyncio.Task[None] | None = None
         self._transport: asyncio.Transport | None = None
         self._watched_sockets = 0
-        """The open WebSockets with cancel on disconnect. While there is one, so has the session's connection."""
+        """The number of open WebSockets with cancel on disconnect. While there are any, the Logon asks for it too."""
         self._changed = asyncio.Event()
         self._is_closed = False
         self._logout_text = ""
         self._first_request_id: str | None = None
         self._sequence_index: int | None = None
-        """With a MsgSeqNum, it tells a response from one to an earlier connection. None until the first response."""
+        """The sequence index of the current connection, or None until its first response has arrived.
+
+        Each connection starts again at MsgSeqNum 1, so this is needed to match responses to requests.
+        """
         self._requests: dict[int, _Request] = {}
         reports.sessions[comp_id] = self._on_response
 
@@ -113,9 +126,9 @@ class TokenSession:
 
     @contextmanager
     def cancel_on_disconnect(self) -> Iterator[None]:
-        """Have the venue cancel the session's orders when this context ends, or when the connection is lost in it."""
+        """Turn on cancel on disconnect for this block. The orders are also canceled when the block ends."""
         if not self._watched_sockets:
-            self._disconnect()  # only a Logon can turn it on
+            self._disconnect()  # reconnect, because only a Logon can turn on cancel on disconnect
         self._watched_sockets += 1
         try:
             yield
@@ -124,13 +137,13 @@ class TokenSession:
             self._disconnect()
 
     def _disconnect(self) -> None:
-        """End any connection. Its unanswered requests are sent again on the next one."""
+        """Abort any connection. Its unanswered requests get an empty response, so their callers send them again."""
         if self._transport is not None:
             self._sequence_index = self._first_request_id = None
             self._transport.abort()
 
     async def wait_until_ready(self) -> None:
-        """Connect, again and again, until the session is logged on. Raises ApiError if it may not."""
+        """Connect, with retries, until the session is logged on. Raises ApiError if it is closed or disabled."""
         while self._sequence_index is None:
             if self._is_closed:
                 raise ApiError("not_ready", "the token's session was closed; retry")
@@ -141,7 +154,10 @@ class TokenSession:
             await self._changed.wait()
 
     def send(self, message: Message) -> asyncio.Future[Responses]:
-        """Send a request, while the session is ready. The future must not be cancelled. Raises ApiError."""
+        """Send a request, and return the future of its responses. Raises ApiError.
+
+        The session must be ready, and the caller must not cancel the future.
+        """
         assert self._initiator is not None
         if len(self._requests) >= MEMBER_PENDING_REQUESTS:
             raise ApiError("overloaded", f"the token has {MEMBER_PENDING_REQUESTS} unanswered requests; retry later")
@@ -175,7 +191,8 @@ class TokenSession:
             limits=_LIMITS,
             time_decimals=MICROSECOND_DECIMALS,
         )
-        # A gateway is silent while it is busy or waits for the log. `gateways` ends the connection to one that is lost.
+        # `is_patient` turns off the heartbeat timeout, because a gateway is also silent while it is busy or waits for
+        # the log. The probes of `gateways` detect a lost gateway, and abort the connection.
         initiator = self._initiator = Initiator(settings, self._on_events, is_patient=True)
         try:
             if self._failures:
@@ -210,7 +227,8 @@ class TokenSession:
 
     async def _on_events(self, events: Sequence[Event], _: SequenceState) -> None:
         assert self._initiator is not None
-        # A paused tunnel would cause more messages, not fewer.
+        # Pause, so that the gateway's output is read in batches. Do not pause a NATS tunnel, where that would cause
+        # more messages, not fewer.
         if self.is_ready and len(events) < _LARGE_BATCH and not isinstance(self._transport, Tunnel | None):
             _pause_reading(self._transport)
         for event in events:
@@ -259,7 +277,7 @@ def _pause_reading(transport: asyncio.Transport) -> None:
 
 
 def _precedes_response(record: tape.Report) -> bool:
-    """Return whether a record is about one of the orders of a mass request."""
+    """Return whether a record reports on one order of a mass request. The response to the request follows these."""
     if type(record) is tape.OrderCanceled:
         return record.reason is tape.CancelReason.MASS_CANCEL
     return type(record) is tape.OrderListed

@@ -24,21 +24,27 @@ from ordinal.web.public_api.subscriptions import Frame, WebSocketSubscriber, par
 from ordinal.web.public_api.whole_books import WholeBooks
 
 WEBSOCKET_MESSAGE_BYTES = 1_024
-"""Size of a client's message. A larger one closes the connection."""
+"""The largest size of a client's message. A larger message closes the connection."""
 WEBSOCKET_MESSAGES_PER_S = 100
-"""Messages and pings from one client in a second. More close the connection."""
+"""The most messages and pings that one client may send in a second. More close the connection."""
 log = logger()
 
 SLOW_CONSUMER = 4000
 """The close code for a client that keeps falling behind, or has stopped reading."""
 
 _SLOW_CLOSE_S = 300
-"""Time for such a client to reach the close frame, which is behind the data that it has not read."""
+"""The close timeout for a slow consumer. It is long, because the client must first read the data before the close."""
 
 _SOCKET_BUFFER_BYTES = 64 * 1024
-"""Bounds the bytes in transit too, which a router or a client that stops acknowledging them would otherwise hold."""
+"""The size of the socket's send buffer.
+
+It also limits the bytes that are sent but not acknowledged, which could otherwise pile up in a router or a client.
+"""
 _UNPACED_BYTES = 16 * 1024
-"""A larger backlog is a burst. All connections together send theirs in a share of the time."""
+"""The largest backlog that is sent without pacing.
+
+A larger backlog is a burst. The bursts of all connections together get only a limited share of the loop's time.
+"""
 
 
 class WebSocketConnection:
@@ -65,7 +71,8 @@ class WebSocketConnection:
         self._share = get_share(request)
         self._limits = limits
         self._timeout_s = limits.http_client_timeout_ms / 1000
-        # Compression would run once per connection. aiohttp's size limit is exclusive.
+        # Compression is off, because every update would be compressed again for each connection. `max_msg_size` has 1
+        # added, because aiohttp rejects a message of exactly that size.
         self._socket = MeteredWebSocket(
             timeout=_SLOW_CLOSE_S,
             protocols=[SUBPROTOCOL],
@@ -75,7 +82,7 @@ class WebSocketConnection:
             writer_limit=_SOCKET_BUFFER_BYTES,
         )
         self._is_building_reply = False
-        """Whether the backlog has a snapshot that lacks levels. Nothing is sent meanwhile."""
+        """Whether a queued snapshot is still being built (`whole_books.py`). Nothing is sent meanwhile."""
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
@@ -98,11 +105,13 @@ class WebSocketConnection:
             with suppress(OSError):  # includes TimeoutError
                 accepted = transport.get_extra_info("socket")
                 accepted.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BUFFER_BYTES)
-                transport.set_write_buffer_limits(high=1)  # updates wait in the backlog, where a heartbeat passes them
-                set_send_timeout(accepted, 0)  # the kernel would drop a slow client without a close code
+                # Keep unsent updates in the backlog and not in the transport, so that heartbeats can overtake them.
+                transport.set_write_buffer_limits(high=1)
+                # Turn off the send timeout, with which the kernel would drop a slow client without a close code.
+                set_send_timeout(accepted, 0)
                 await self._socket.prepare(self._request)
                 code, reason = await self._exchange_messages()
-                # Cancelling the writer has also cancelled the future on which aiohttp would wait for a drain.
+                # Close without a drain. Cancelling the writer task has also cancelled aiohttp's drain future.
                 async with asyncio.timeout(_SLOW_CLOSE_S if code == SLOW_CONSUMER else self._timeout_s):
                     await self._socket.close(code=code, message=reason.encode(), drain=False)
         finally:
@@ -124,13 +133,14 @@ class WebSocketConnection:
         self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is full, and this token or address has the most connections")
 
     def close_as_costly(self) -> None:
-        """Close the connection because it has missed an update, for which there was no time."""
+        """Close the connection because WEBSOCKET_UPDATE_WORK ran out before it got an update."""
         self._disconnects.add(Disconnect.COSTLY_WEBSOCKET, peer=self.address, limit="websocket_update_work")
         self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is busy; subscribe to fewer symbols, or to a smaller depth")
 
     async def _exchange_messages(self) -> tuple[int, str]:
         """Run until the connection must close, and return the close code and reason."""
-        # Updates must not use up the address's share, because trading causes them. `send_updates` bounds them.
+        # Only the reader's CPU time is charged to the client. The writer's work is caused by trading, not by the
+        # client, and `send_updates` limits it.
         tasks = (start_awaited(self._share.meter(self._read())), start_awaited(self._write()))
         try:
             await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)
@@ -171,7 +181,7 @@ class WebSocketConnection:
             encode_reply = self.subscriber.handle(request, market)
             self.subscriber.backlog.add(self._note_reply_sent(), 0)
             self._is_building_reply = True
-        encode_reply()  # here, so that it is charged to the client
+        encode_reply()  # encode in this task, whose CPU time is charged to the client
         self._is_building_reply = False
         self._has_messages.set()
         self._reply_sent.clear()
@@ -190,7 +200,7 @@ class WebSocketConnection:
             self._has_messages.set()
 
     def check_progress(self) -> None:
-        """Close the connection if the client has been losing ground for too long. Call this every second."""
+        """Close the connection if the client has kept falling behind for too long. Call this every second."""
         backlog, limit = self.subscriber.backlog, self._limits.websocket_buffer_bytes
         connection = get_connection(self._request)
         taken_bytes = connection.count_taken_bytes()
@@ -228,7 +238,10 @@ class WebSocketConnection:
             await self._write_frame(frame)
 
     async def _write_frame(self, frame: Frame) -> None:
-        """Write a frame, and wait until the kernel has it. aiohttp cannot write fragments (RFC 6455, section 5.4)."""
+        """Write a frame, and wait until the kernel has it.
+
+        The header is built here, because aiohttp cannot write a fragmented message (RFC 6455, section 5.4).
+        """
         transport, size = self._request.transport, len(frame.data)
         if transport is None or self._socket.closed:
             raise ConnectionResetError

@@ -1,12 +1,14 @@
-"""Decides who keeps a market data WebSocket when all are taken. Sans-I/O.
+"""Decides which market data WebSocket is evicted when the connection limit is reached. Sans-I/O.
 
-Many members can share one address, so an address cannot be the unit of fairness for them. The first few connections of
-each token holder are therefore *kept*: they take the place of any other connection, and only other kept ones can take
-theirs. The remaining connections count for their token holder or, without a token, for their address.
+A connection's *owner* is its token holder or, without a token, its address. Addresses alone would be unfair, because
+many members can share one.
 
-Within each of the two kinds, a newcomer takes the place of whoever has the most, if that makes their shares more equal.
-The newest connection goes. Otherwise a client could flood from a shared address, come back under another
-name, and so drive out the viewers that were there before it.
+There are two kinds of connections. The first few of each token holder are *kept*, and all others are ordinary. A new
+kept connection evicts an ordinary one, if there is any. An ordinary connection never evicts a kept one.
+
+Within one kind, a new connection evicts one from the owner that has the most, if that makes their numbers more equal.
+That owner loses its newest connection. If it lost its oldest, an attacker could flood from a shared address, come back
+under another name, and so drive out the viewers that were at that address first.
 """
 
 from typing import Generic, TypeVar
@@ -15,13 +17,13 @@ from gateway.transport.eviction import ConnectionsByAddress
 from ordinal.api.errors import ApiError
 
 KEPT_WEBSOCKETS = 8
-"""Market data WebSockets of one token holder that no client without a token can evict or keep out."""
+"""The number of kept WebSockets of one token holder. Clients without a token can neither evict nor block these."""
 
 _Connection = TypeVar("_Connection")
 
 
 class WebSocketPlaces(Generic[_Connection]):
-    """The connections that have a place, of which there are `limit`."""
+    """The admitted connections. There are at most `limit` of them."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -29,14 +31,15 @@ class WebSocketPlaces(Generic[_Connection]):
         self._others: ConnectionsByAddress[_Connection] = ConnectionsByAddress()
 
     def admit(self, connection: _Connection, address: str, holder: str | None) -> _Connection | None:
-        """Give a connection a place, and return the one that has lost it, if any. Raise ApiError if it gets none."""
+        """Admit a connection, and return the connection to evict for it, if any. Raise ApiError if there is no room."""
         is_kept = holder is not None and self._kept.count(holder) < KEPT_WEBSOCKETS
         kind, owner = self._kept if is_kept else self._others, holder or address
         if len(self._kept) + len(self._others) < self._limit:
             evicted = None
         elif is_kept and self._others:
             evicted = self._others.find_newest_of_most()
-        elif kind.count_most() > kind.count(owner) + 1:  # equals that reconnect would evict each other forever
+        # Require a lead of two. Otherwise owners with almost equal numbers would evict each other forever.
+        elif kind.count_most() > kind.count(owner) + 1:
             evicted = kind.find_newest_of_most()
         else:
             remedy = "retry later, or ask the operator to raise limits.websocket_connections"

@@ -27,14 +27,14 @@ from ordinal.http.routes import encode_slice
 SLICE_LEVELS = 1_000
 """The most price levels of one side that are presented at once."""
 Step = Callable[[], None]
-"""Adds the next levels to a book that has been presented."""
+"""A function that adds the next slice of price levels to a book that was returned without them."""
 
 INTERVALS: Mapping[messages.Interval, tuple[int, int]] = {
     "1s": (1, 1), "5s": (5, 1), "15s": (15, 1), "30s": (30, 1),
     "1m": (60, 60), "5m": (300, 60), "15m": (900, 60), "30m": (1_800, 60),
     "1h": (3_600, 3_600), "4h": (14_400, 3_600), "1d": (86_400, 3_600),
 }  # fmt: skip
-"""The seconds of each candle interval, and of the stored candles from which it is built."""
+"""For each candle interval: its length, and the length of the stored candles from which it is built, in seconds."""
 
 _SNAPSHOT_TRADES = 50
 _SIDES: Mapping[Side, messages.Side] = {Side.BUY: "buy", Side.SELL: "sell"}
@@ -48,8 +48,10 @@ _ACTIONS: Mapping[UpdateAction, messages.Action] = {
 class MarketPresenter(NamedTuple):
     """The feed's state at one moment: instruments by symbol, and partitions by name.
 
-    `venue` is the reference data, for the contracts from before release 1.1, whose terms the feed lacks. With `later`,
-    a book lacks its levels until the steps that it adds to that list have run.
+    `venue` is the reference data. It is needed for contracts from before release 1.1, whose terms the feed lacks.
+
+    If `later` is a list, books are returned without their levels. Steps that add the levels are appended to `later`,
+    and the caller must run them.
     """
 
     instruments: Mapping[str, InstrumentState]
@@ -58,7 +60,7 @@ class MarketPresenter(NamedTuple):
     venue: VenueState | None = None
     later: list[Step] | None = None
     run_suffix: str = ""
-    """What a sandbox adds to the partition in each ID."""
+    """The text that a sandbox appends to the partition name in each ID. It is empty in any other venue."""
 
     def get_presenter(self, symbol: str) -> "InstrumentPresenter":
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
@@ -79,7 +81,7 @@ class MarketPresenter(NamedTuple):
         return any(state is not self.instruments[symbol] for state in self.list_traded(symbol))
 
     def has_ended(self, symbol: str) -> bool:
-        """Return whether the feed has an instrument as delisted. The plan log knows that while it still trades."""
+        """Return whether the feed shows an instrument as delisted. The plan log says so before trading stops."""
         return self.instruments[symbol].phase is TradingPhase.DELISTED
 
     def list_stale_symbols(self) -> list[str]:
@@ -181,7 +183,10 @@ class InstrumentPresenter:
         )
 
     def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
-        """Return the first message for subscribers to this depth, or None if nothing has changed for them."""
+        """Return the message of an update for subscribers to this depth, or None if nothing has changed for them.
+
+        Trades that do not fit into one message follow in further ones (see `list_continuations`).
+        """
         changes = update.level_changes(depth)
         is_new_state = update.is_new_statistics or update.is_new_phase or update.is_new_indication
         if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest or update.is_new_band):
@@ -211,7 +216,10 @@ class InstrumentPresenter:
     def list_continuations(
         self, update: InstrumentUpdate, first: messages.Update
     ) -> list[Callable[[], messages.Update]]:
-        """Return a function for each message with the trades that `first` lacks. They stay valid after the update."""
+        """Return one function for each further message of an update, for the trades that did not fit into `first`.
+
+        The functions may be called later, even after the feed's state has changed.
+        """
         state = replace(first, changes=[], trades=[], amended_trades=[])
 
         def present(start: int) -> messages.Update:
@@ -238,7 +246,8 @@ class InstrumentPresenter:
         price = terms.settlement_price
         venue, symbol = self._venue, self._symbol
         if self._status == "delisted" and venue is not None and symbol in venue.delisted:
-            # If the contract has moved, it may still trade in a partition whose feed is behind.
+            # Show the settlement price only in the contract's last partition. If the contract has moved, this state may
+            # be from the old partition, while the feed of the new one is behind and has not seen trading end.
             is_last_partition = venue.last_settings[symbol].partition == self._instrument.partition
             price = venue.delisted[symbol].settlement_price if is_last_partition else None
         return {
@@ -319,7 +328,7 @@ def present_candle(candle: Candle, units: Units) -> messages.Candle:
 def merge_candles(summary: TradeSummary, interval: messages.Interval) -> list[Candle]:
     """Return the candles of an interval. The first is incomplete if the summary has dropped a part of it."""
     seconds, stored_seconds = INTERVALS[interval]
-    # Candles after the last trade are from before venue time was set back.
+    # Leave out candles that start after the last trade. They date from before venue time was set back.
     now, length_ns = summary.trades[-1].time if summary.trades else 0, seconds * SECOND_NS
     stored = [candle for candle in summary.candles[stored_seconds] if candle.start <= now]
     if seconds == stored_seconds:

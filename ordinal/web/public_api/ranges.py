@@ -1,9 +1,10 @@
 """Pages of the trades and candles of a time range, from the newest to the oldest. Sans-I/O.
 
-A page comes from the feed if the feed certainly has all of it. Otherwise this module describes a query of the log.
-A page of candles can have a part from each, so that a chart needs only one request.
+The feed keeps only recent trades and candles, because more would enlarge every checkpoint and every gateway. A page
+comes from the feed if the feed certainly has all of it. Otherwise this module raises NotInFeedError with a query, which
+`run_tape_query.py` answers from the log.
 
-Keeping more trades in the feed would grow every checkpoint and every gateway.
+A page of candles can combine both sources, so that a chart needs only one request.
 """
 
 from collections import Counter
@@ -31,11 +32,11 @@ from ordinal.web.public_api.presenter import (
 )
 
 _LONG_INTERVALS = ("4h", "1d")
-"""The intervals whose charts span more than the hours that the feed keeps."""
+"""The candle intervals whose charts go back further than the feed's hourly candles, and so need the log."""
 
 
 class Place(NamedTuple):
-    """A trade's place in the order of all partitions' trades. A time alone precedes all trades of that time."""
+    """The sort key for the trades of all partitions. A place with only a time precedes all trades of that time."""
 
     time: UtcNs
     partition: str = ""
@@ -60,7 +61,10 @@ class Place(NamedTuple):
 
 
 class PageQuery(msgspec.Struct, frozen=True):
-    """Asks for the latest `limit` trades, or candles of `interval`, from `start` on and before `before`."""
+    """Asks for the latest `limit` trades in the range from `start` to just before `before`.
+
+    If `interval` is set, it asks for candles of that interval instead.
+    """
 
     symbol: str
     interval: messages.Interval | None
@@ -70,16 +74,17 @@ class PageQuery(msgspec.Struct, frozen=True):
 
 
 class TapeSource(msgspec.Struct, frozen=True):
-    """An instrument's last trade in one partition, and the position up to which the feed has followed that."""
+    """A tape to read: the instrument's last trade in a partition, and how far the feed has read that partition."""
 
     last: Place
     position: int
 
 
 class TapeQuery(msgspec.Struct, frozen=True):
-    """Asks for a page from the tapes. `units` have the most decimals of any of the instrument's trades.
+    """Asks for a page from the trade tapes in the log.
 
-    `later_candles` are from the feed, and follow those of `page` in the answer.
+    `units` have enough decimals for every trade of the instrument. `later_candles` are the newer candles that the feed
+    has, and are appended to the result.
     """
 
     page: PageQuery
@@ -128,8 +133,9 @@ def present_candle_page(market: MarketPresenter, page: PageQuery) -> messages.Ca
 def present_latest_candles(market: MarketPresenter, page: PageQuery) -> messages.Candles:
     """Return the first page of candles for a request without a range. Raises ApiError or NotInFeedError.
 
-    Live charts repeat this request every second, which is too often to read the log. So a page of a short interval
-    ends with the feed's oldest candle. While the feed is stale, the log may be unavailable, and every page ends there.
+    Live charts repeat this request every second, which is too often to read the log. So for a short interval, the page
+    has only the feed's candles, if there are any. While the feed is stale, the log may be unavailable, so only the
+    feed's candles are returned for every interval.
     """
     states = market.list_traded(page.symbol)
     kept = _present_kept_candles(states, page)
@@ -140,7 +146,7 @@ def present_latest_candles(market: MarketPresenter, page: PageQuery) -> messages
 
 
 def _present_kept_candles(states: Sequence[InstrumentState], page: PageQuery) -> messages.Candles:
-    """Return the latest part of a page, as far back as the feed has every candle whole."""
+    """Return the newest part of a page, going back only as far as the feed's candles are all complete."""
     assert page.interval is not None
     seconds, stored_seconds = INTERVALS[page.interval]
     length_ns = seconds * SECOND_NS
@@ -151,7 +157,8 @@ def _present_kept_candles(states: Sequence[InstrumentState], page: PageQuery) ->
         if candle.start < page.before.time
     ]
     dropped = [state.summary.last_dropped.get(stored_seconds) for state in states]
-    # If the instrument has moved during a candle, only the tapes tell which of its parts came first.
+    # If the instrument moved to another partition during a candle, both partitions have a part of it. Only the tapes
+    # tell which part came first.
     divided = [start for start, parts in Counter(candle.start for candle, _ in kept).items() if parts > 1]
     missing = [time - time % length_ns for time in (*dropped, *divided) if time is not None]
     complete_from = max([page.start, *(start + length_ns for start in missing)])
@@ -173,7 +180,7 @@ def _require_full(
 
 
 def _skip_to_set_back(trades: list[PublicTrade]) -> list[PublicTrade]:
-    """Return the trades since venue time was last set back. The tapes know where the earlier ones belong."""
+    """Return the trades since venue time was last set back. Only a read of the tape can sort the earlier ones."""
     steps = (index for index, (earlier, later) in enumerate(pairwise(trades), 1) if later.time < earlier.time)
     return trades[max(steps, default=0) :]
 

@@ -29,14 +29,20 @@ from ordinal.web.public_api.ranges import Place, TapeQuery, TapeSource
 from ordinal.web.public_api.stored_candles import CheckpointReader, StoredCandles
 
 PAGE_STEPS = 100_000
-"""The trades and other events after which a page ends, even if it is empty. A page of candles ends between two."""
+"""The most trades and other events that are read for one page. The page then ends, even if it is empty.
+
+A page of candles is never cut off within a candle.
+"""
 _READ_RECORDS = 2_000
 _CHECKPOINT_STEP_BYTES = 8_192
-"""The size of a checkpoint's market data that counts as one of PAGE_STEPS."""
+"""The bytes of a checkpoint's market data that count as one step towards PAGE_STEPS."""
 
 
 class _Step(NamedTuple):
-    """A place that a reader has reached, and any trade or stored candle there. `cost` counts for PAGE_STEPS."""
+    """One step of a backward read: the place reached, and any trade or stored candle there.
+
+    `cost` is what the step counts towards PAGE_STEPS.
+    """
 
     place: Place
     trade: PublicTrade | None = None
@@ -65,11 +71,14 @@ class _Tape:
         """Yield the steps before a place, back to the instrument's listing. Raises HistoryRemovedError."""
         last = self._source.last
         after_last = self._locate(last.time, last.cause + 1)
-        if before.partition == self._partition:  # the feed's cursor may have a time that was set back since
+        # Correct the cursor's time. A cursor from the feed may date from before venue time was set back.
+        if before.partition == self._partition:
             before = min(before, self._locate(before.time, before.cause, before.number))
         if after_last < before:
             before = after_last
-            yield _Step(before)  # so that a merge reads this tape, which may be removed, only when it gets here
+            # Yield an empty step first. The merge then reads this tape only if the page reaches back this far, which
+            # matters because retention may have removed the tape.
+            yield _Step(before)
         later_cause = None
         for record in self._read_back(self._count_before(before)):
             if record.cause < self._listed_at:
@@ -91,7 +100,8 @@ class _Tape:
             # The page may end at this step, before anything more is read.
             yield _Step(self._locate_end(before), cost=size // _CHECKPOINT_STEP_BYTES)
             candles, complete_from, size = self._read_stored(before, seconds) or StoredCandles([], before, 0)
-            # During a move, only the tapes tell which partition's trades came first.
+            # Use no stored candle in which the instrument moved between partitions. Only the tapes tell which
+            # partition's trades came first.
             moves = (find_period(time, seconds).stop for time in self._move_times if time < before)
             complete_from = max([complete_from, *moves])
             if complete_from < before:
@@ -108,11 +118,14 @@ class _Tape:
         try:
             last = next(self._history.stream_records(self._partition, trade_tape.STREAM, StreamPosition(count - 1)))
             return self._checkpoints.read(seconds, before, End(last.position + 1))
-        except LogError:  # the tape has the answer, or else the error to report
+        except LogError:  # fall back to the tape, which either has the trades or raises the error to report
             return None
 
     def _step_through_periods(self, before: UtcNs, seconds: int) -> Generator[_Step, None, UtcNs]:
-        """Yield the steps of whole periods until a checkpoint is worth another try. Return the time reached, or 0."""
+        """Read the tape backwards, in whole candle periods, until it is worth trying a checkpoint again.
+
+        Return the time that was reached, or 0 if there are no earlier trades.
+        """
         for count, step in enumerate(self.step_back(Place(before))):
             period_end = find_period(step.place.time, seconds).stop
             if period_end < before and count >= _READ_RECORDS:
@@ -150,7 +163,7 @@ class _Tape:
             except HistoryRemovedError:
                 if count == 1:
                     raise
-                count //= 2  # the later ones may remain
+                count //= 2  # retention may have removed only the older part of this range
             else:
                 yield from reversed(records)
                 end -= count
@@ -200,7 +213,7 @@ def _read_candles(history: History, query: TapeQuery, interval: messages.Interva
     seconds, stored_seconds = INTERVALS[interval]
     summary = TradeSummary(query.units)
     candles: list[Candle] = []
-    start = query.page.before.time  # of the candle that the reader is in
+    start = query.page.before.time  # the start of the candle that is being read
     cursor, is_removed, count = None, False, 0
     try:
         tapes = [_Tape(history, source, query).step_back_by_candles(start, stored_seconds) for source in query.sources]
@@ -212,7 +225,7 @@ def _read_candles(history: History, query: TapeQuery, interval: messages.Interva
                     cursor = Place(start).cursor
                     break
                 start = find_period(place.time, seconds).start
-            # As in the feed, a candle is void if venue time was set back to before it.
+            # Skip a trade if venue time was later set back to before its candle. The feed discards such candles too.
             if trade is not None and find_period(trade.time, stored_seconds).start <= place.time:
                 candle = Candle(
                     start=start,

@@ -63,7 +63,7 @@ from ordinal.web.public_api.whole_books import WholeBooks
 STREAM_PATH = "/api/v1/stream"
 OPENAPI_PATH = "/api/v1/openapi.json"
 HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
-"""Size of the unsent market data responses at which a further one disconnects a client that has not read its own."""
+"""The limit on the total size of unsent market data responses. At the limit, a slow client is disconnected."""
 
 
 class _InstrumentsQuery(Search, frozen=True, kw_only=True):
@@ -155,7 +155,7 @@ _HEARTBEAT_S = 1.0
 SLOW_UPDATE_MS = 100
 """The shortest interval between the updates of a subscription with `slow`."""
 _BURST_PERCENT = 50
-"""The share of the event loop for sending bursts, so that orders, commands and health get by."""
+"""The share of the event loop's time for sending bursts. The rest is left for orders, commands and health checks."""
 
 
 class PublicApi:

@@ -49,9 +49,9 @@ class MarketDataSource:
         self.listeners: list[Listener] = []
         self.on_interrupted: list[Callable[[], None]] = []
         self.run_suffix = ""
-        """See MarketPresenter."""
+        """The value for `MarketPresenter.run_suffix`. Only a sandbox sets it."""
         self.open_symbol: Callable[[object], Awaitable[None]] | None = None
-        """Only a sandbox sets this. It gets each query or message, and lists a symbol that is new."""
+        """A sandbox's hook. It is called with each query or message, and lists the symbol if that is new."""
 
     @property
     def is_loaded(self) -> bool:
@@ -122,7 +122,7 @@ class MarketDataSource:
             await asyncio.gather(*done)
 
     async def _follow(self, feed: MarketDataFeed) -> None:
-        """Load the feed, and offer it until cancelled."""
+        """Load the feed, and make it available to `get_market` until cancelled."""
         await feed.follow(self._config.market_data_partitions)
         self._feed, self.failure = feed, ""
         await asyncio.Future()

@@ -1,10 +1,12 @@
 """Reads an instrument's old candles from the checkpoints of the market data decoder (decision 247).
 
-A checkpoint has the candles that the feed had at its time, such as those of the last 720 hours with trades. So the
-first checkpoint after a time has the candles before that time, and a dozen checkpoints have those of a year.
+A checkpoint has the candles that the feed had at that moment, for example the last 720 hourly candles. So the candles
+before a given time are in the first checkpoint after that time, and a dozen checkpoints cover a year.
 
-Two later events can change such a candle. The decoder's record of a bust or correction states the new candle, which
-replaces the stored one. And a candle is void if venue time was set back to before it.
+Two later events can make a stored candle wrong:
+
+- A bust or a correction. The decoder's record of it contains the new candle, which replaces the stored one.
+- Venue time is set back to before the candle. The candle is then discarded.
 """
 
 from collections.abc import Iterator
@@ -28,9 +30,9 @@ from ordinal.web.public_api.ranges import TapeQuery, TapeSource
 
 
 class StoredCandles(NamedTuple):
-    """Candles in a query's units, oldest first, from a checkpoint of `size` bytes.
+    """Candles from a checkpoint, oldest first, in the query's units. `size` is the bytes that were read for them.
 
-    Only those from the time `complete_from` on are complete and correct. It is 0 if there are no earlier trades.
+    Only the candles from the time `complete_from` on are complete and correct. That time is 0 if all of them are.
     """
 
     candles: list[Candle]
@@ -51,9 +53,10 @@ class CheckpointReader:
         self._timeline = timeline
 
     def read(self, seconds: int, before: UtcNs, end: End) -> StoredCandles | None:
-        """Return the candles of a stored interval before a time, or None without a usable checkpoint.
+        """Return the stored candles of length `seconds` before a time, or None if no checkpoint is usable.
 
-        The tape's records of all earlier trades must lie below the partition position `end`. Raises LogError.
+        `end` is a partition position. Every trade before the time `before` must be on the tape below it. Raises
+        LogError.
         """
         checkpoints = checkpoints_from(self._history, market_data.DECODER, self._partition, end)
         for checkpoint in islice(checkpoints, CHECKPOINTS_KEPT):
@@ -63,12 +66,14 @@ class CheckpointReader:
                 summary, position = restore_summary(part, self._symbol)
             except (ValueError, LogError):
                 continue
-            if position > self._feed_position:  # its units may be finer than those of the query
+            # a checkpoint that is ahead of the feed may have finer units than the query
+            if position > self._feed_position:
                 return None
             summary.set_back(self._timeline.correct(checkpoint.end - 1, before - 1))
             unknown = [summary.last_dropped[seconds]] if seconds in summary.last_dropped else []
             for trade_time, record in self._list_later_amendments(position):
-                # The record does not state its units. They are certain only if they have not changed since.
+                # An amendment's record does not state its units, so apply it only if the units have not changed since
+                # the checkpoint. Otherwise its candle counts as unknown.
                 if record is not None and summary.units == self._units:
                     summary.amend(record)
                 elif trade_time < before:
@@ -79,7 +84,10 @@ class CheckpointReader:
         return None
 
     def _list_later_amendments(self, position: int) -> Iterator[tuple[UtcNs, PublicTradeAmended | None]]:
-        """Yield the amendments that a checkpoint at `position` lacks: the trade's time, and the decoder's record."""
+        """Yield the busts and corrections that a checkpoint at `position` lacks.
+
+        Each is the time of the amended trade, and the market data decoder's record of the amendment, if there is one.
+        """
         commands = (it for (cause, _), each in self._amendments.commands.items() if cause < position for it in each)
         for command in sorted(it for it in commands if position <= it < self._feed_position):
             if found := find_amendment(self._history, self._partition, command):

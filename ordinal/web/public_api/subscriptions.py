@@ -26,11 +26,14 @@ from ordinal.api.errors import ApiError
 from ordinal.web.public_api.presenter import InstrumentPresenter, MarketPresenter
 
 WEBSOCKET_UPDATE_WORK = 20_000
-"""The work for one set of updates, in messages. Nothing interrupts it, so subscribers beyond it are disconnected."""
+"""The most work for distributing one set of updates. The unit of work is one message to one subscriber.
+
+The distribution blocks the event loop, so it stops at this limit. The subscribers that are left are disconnected.
+"""
 _DEPTH_WORK = 10
-"""The messages that the encoding for one more depth counts as, besides one for each level that it has."""
+"""The fixed work for encoding an update at one more depth. Each price level in the message adds 1 to it."""
 _COMPARED_LEVELS = 4
-"""The number of levels whose comparison counts as one message."""
+"""The number of price levels that can be compared for one unit of work."""
 FRAGMENT_BYTES = 128 * 1024
 """The most bytes of a message that are copied for one connection at a time."""
 
@@ -56,7 +59,11 @@ class Frame(NamedTuple):
 
 
 class Pace(Enum):
-    """Where a subscription's updates come from: the feed itself, or one of its queues (conflating_queue.py)."""
+    """Where a subscription's updates come from.
+
+    PROMPT updates come straight from the feed. The others come through a conflating queue: HEAVY for a client with a
+    large share of all subscriptions, and SLOW for a subscription that has asked for `slow`.
+    """
 
     PROMPT = auto()
     HEAVY = auto()
@@ -69,7 +76,7 @@ class _BookSubscription:
     book_sequence: int
     """The book sequence number of the latest message sent."""
     current_from: int | None
-    """The position in the backlog from which the book is current. None while it is stale in the venue."""
+    """The backlog position that must be sent before the client's book is current. None while the feed is stale."""
     is_slow: bool
 
 
@@ -81,13 +88,13 @@ class WebSocketSubscriber:
     ) -> None:
         self.backlog: Backlog[Frame] = Backlog(output, _measure)
         self.site = site_of(client)
-        """The token holder or the address whose share of the work this uses."""
+        """The client to which this connection's work is attributed: its token holder, or else its address."""
         self.demand = 0
-        """Grows with the number and the depths of the subscriptions."""
+        """An estimate of the work for this connection. It grows with the number and the depths of its subscriptions."""
         self.on_queued = on_queued
         self._max_subscriptions = max_subscriptions
         self._sequences = count(1)
-        """A message gets its number when it is sent, so that a heartbeat can overtake the backlog."""
+        """The next sequence numbers. A message is numbered only when it is sent, so that heartbeats can overtake it."""
         self._heartbeat: bytes | None = None
         self._is_between_messages = True
         self.subscriptions: dict[str, _BookSubscription] = {}
@@ -98,7 +105,10 @@ class WebSocketSubscriber:
         """The symbols, by the pace at which they are served now."""
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
-        """Execute the result of `parse_message`, and queue the reply. Return what encodes it, once it is complete."""
+        """Execute the result of `parse_message`, and queue the reply.
+
+        Return a function that encodes the reply and caches the result. Call it only once a snapshot has all its levels.
+        """
         encode = cache(partial(_encode_fields, self._execute(request, market)))
         self._index_subscriptions()
         self.backlog.add(_frame_later(self._sequences, [encode], b""), 0)
@@ -113,7 +123,7 @@ class WebSocketSubscriber:
         self.served[Pace.PROMPT] = self.subscriptions.keys() - self.served[Pace.HEAVY] - self.served[Pace.SLOW]
 
     def serve_in_queue(self, pace: Pace, symbols: set[str]) -> None:
-        """Serve exactly these symbols at the pace of a queue, which must be empty."""
+        """Set the symbols whose updates come through the conflating queue of `pace`. That queue must be empty."""
         if symbols != self.served[pace]:
             self.served[pace] = set(symbols)
             self._index_subscriptions()
@@ -121,17 +131,21 @@ class WebSocketSubscriber:
     def send(self, fields: bytes, own_fields: bytes = b"") -> None:
         """Queue the output of `_encode_fields` as the next message, without calling `on_queued`.
 
-        `own_fields` begins with a comma.
+        `own_fields` has further JSON fields for this subscriber only. It begins with a comma.
         """
         self.backlog.add(_frame(self._sequences, fields, own_fields), len(fields))
 
     def send_later(self, encoders: Sequence[Callable[[], bytes]], own_fields: bytes) -> None:
-        """Queue messages full of trades like `send`, without encoding them yet."""
+        """Like `send`, but for an update's further messages of trades. They are encoded only when they are sent."""
         frames = _frame_later(self._sequences, encoders, own_fields)
         self.backlog.add(frames, len(encoders) * TRADES_PER_MESSAGE * TRADE_BYTES)
 
     def track_stale_symbols(self, stale_in_venue: Container[str]) -> list[str]:
-        """Return the symbols that are stale only here: their updates are late, or those of a recovery still wait."""
+        """Return the symbols that are current in the venue, but stale for this subscriber.
+
+        All symbols are if the backlog is late. A symbol that was stale in the venue also stays stale here until the
+        updates that brought it up to date have left the backlog.
+        """
         symbols = []
         for symbol, subscription in self.subscriptions.items():
             if symbol in stale_in_venue:
@@ -197,7 +211,7 @@ class WebSocketSubscriber:
 
 
 def assign_to_queue(subscribers: Collection[WebSocketSubscriber], pace: Pace) -> bool:
-    """Decide which subscriptions an empty queue serves from now on. Return whether there are any."""
+    """Assign subscriptions to the conflating queue of `pace`, which must be empty. Return whether it has any."""
     if pace is Pace.SLOW:
         for subscriber in subscribers:
             subscriber.serve_in_queue(pace, subscriber.slow_symbols)
@@ -218,10 +232,12 @@ def send_updates(
     output: SharedOutput,
     pace: Pace = Pace.PROMPT,
 ) -> list[WebSocketSubscriber]:
-    """Send the feed's updates, and return the subscribers that have missed theirs because of WEBSOCKET_UPDATE_WORK.
+    """Queue updates for the subscriptions that are served at `pace`. Return the subscribers that were left out.
 
-    They go to the subscriptions that are served at `pace`. The client that has caused the least work is queued next,
-    with the subscriber that asks for the least. The connections then write in a random order.
+    Subscribers are left out once the work reaches WEBSOCKET_UPDATE_WORK. So that this hits the most costly ones, the
+    client that has caused the least work so far is served next, with its least demanding connection first.
+
+    The connections are then woken in random order, so that none is always the first to write.
     """
     waiting: dict[str | int, list[WebSocketSubscriber]] = defaultdict(list)
     affected = [each for each in subscribers if not each.served[pace].isdisjoint(updates)]
@@ -256,7 +272,7 @@ class _Distribution:
         self._presenters: dict[str, InstrumentPresenter] = {}
         self._encoded: dict[tuple[str, int], bytes | None] = {}
         self._continuations: dict[str, list[Callable[[], bytes]]] = {}
-        """By symbol: what encodes the further messages of an update, which are the same for every depth."""
+        """By symbol, the functions that encode an update's further messages of trades. All depths share them."""
 
     def send_to(self, subscriber: WebSocketSubscriber) -> None:
         for symbol, subscription in subscriber.subscriptions.items():
@@ -277,7 +293,8 @@ class _Distribution:
             self._presenters[symbol] = self._market.get_presenter(symbol)
         presenter, is_new = self._presenters[symbol], update.is_new_instrument
         message = presenter.present_snapshot(depth) if is_new else presenter.present_update(update, depth)
-        # A whole book has only one encoding. If that counted, a large trade could disconnect everyone.
+        # Encoding for the full depth is not counted as work, because clients cannot multiply it. If it counted, one
+        # large trade could exceed the limit and disconnect everyone.
         if depth != FULL_DEPTH:
             levels = sum(min(depth, len(side.prices)) for side in (update.instrument.bids, update.instrument.asks))
             presented = levels if is_new else len(update.level_changes(depth))
@@ -295,7 +312,7 @@ class _Distribution:
 
 
 def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: UtcNs) -> None:
-    """Send a heartbeat to every subscriber. For one that gets its updates late, all its books are stale."""
+    """Send every subscriber a heartbeat that lists the stale symbols. A late subscriber's own symbols are all stale."""
     time, stale = time_text(now_ns), market.list_stale_symbols()
     shared = _encode_fields(messages.Heartbeat(time, stale))
     stale_in_venue = set(stale)
@@ -305,7 +322,7 @@ def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPr
 
 
 def _frame(sequences: Iterator[int], fields: bytes, own_fields: bytes) -> Iterator[Frame]:
-    """Yield a message. A long one comes in fragments, so that no connection has a copy of all of it."""
+    """Yield the frames of a message. A long message is fragmented, so that no connection copies all of it at once."""
     sequence = next(sequences)
     if len(fields) <= FRAGMENT_BYTES:
         yield Frame(b'{"sequence":%d,%b%b}' % (sequence, fields, own_fields))

@@ -1,4 +1,4 @@
-"""Bounds the responses that wait for their clients, so that one that does not read cannot keep others out. Sans-I/O."""
+"""Limits the memory of unsent responses, so that a client that does not read cannot block others. Sans-I/O."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -9,7 +9,7 @@ _Drop = Callable[[], None]
 
 
 class UnsentResponses:
-    """At `limit` bytes, a new response drops the oldest ones of the address that has the most bytes."""
+    """Counts unsent bytes. At `limit`, it makes room by dropping the oldest responses of the address with the most."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -18,7 +18,11 @@ class UnsentResponses:
 
     @contextmanager
     def hold(self, address: str, size: int, drop: _Drop) -> Iterator[None]:
-        """Count a response during the block. `drop` must free it, and must not be that of another response."""
+        """Count a response as unsent while the block runs.
+
+        `drop` is called to evict the response, and must free its memory. It also serves as the response's key, so it
+        must be unique.
+        """
         while self._total >= self._limit:
             largest = max(self._sizes, key=lambda each: sum(self._sizes[each].values()))
             drop_oldest = next(iter(self._sizes[largest]))

@@ -1,4 +1,4 @@
-"""Presents a whole book in slices, because its size has no limit and the event loop carries orders (decision 176)."""
+"""Builds the JSON of a full-depth book in slices, so that a large book does not block the event loop (decision 176)."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -23,9 +23,10 @@ class WholeBooks:
 
     @asynccontextmanager
     async def open_market(self, request: object, address: str, share: Share) -> AsyncIterator[MarketPresenter]:
-        """Yield the market for a query or a message. Raises ApiError.
+        """Yield the market from which to answer a query or a message. Raises ApiError.
 
-        A book that the block presents is that of one moment, but has all its levels only after the block.
+        A large book that is presented inside the block is a consistent snapshot, but its levels are still missing. They
+        are filled in, slice by slice, when the block exits.
         """
         if self._open_symbol is not None:
             await self._open_symbol(request)
