@@ -204,8 +204,8 @@ class _HttpProtocol(web.RequestHandler):
         """Serve the connection's requests, and close it if aiohttp cannot build one."""
         try:
             await self.connection.share.meter(super().start())
-        # For example, the URL has an invalid IDNA host. No timeout would ever close this connection.
         except ValueError:
+            # For example, the URL has an invalid IDNA host. No timeout would ever close this connection.
             self.force_close()
         except (AssertionError, TypeError):
             # The connection can close while this task waits for a turn. aiohttp does not expect that pause, and goes on

@@ -145,8 +145,8 @@ class HttpListener:
             except OSError as error:
                 self._table.make_room(reason_of(error))
                 await asyncio.sleep(_RETRY_S)
-            # `_admit` processes a peer's first bytes, and bad input must not end the process
             except Exception as error:
+                # `_admit` processes a peer's first bytes, and bad input must not end the process
                 log_failure(error)
                 await asyncio.sleep(_RETRY_S)
             await asyncio.sleep(0)

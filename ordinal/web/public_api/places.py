@@ -38,8 +38,8 @@ class WebSocketPlaces(Generic[_Connection]):
             evicted = None
         elif is_kept and self._others:
             evicted = self._others.find_newest_of_most()
-        # Require a lead of two. Otherwise owners with almost equal numbers would evict each other forever.
         elif kind.count_most() > kind.count(owner) + 1:
+            # Require a lead of two. Otherwise owners with almost equal numbers would evict each other forever.
             evicted = kind.find_newest_of_most()
         else:
             remedy = "retry later, or ask the operator to raise limits.websocket_connections"
