@@ -4,7 +4,7 @@ from enum import IntEnum
 
 
 class Kind(IntEnum):
-    """First field of every payload; the empty payload is TICK."""
+    """A record's kind, which is the first field of its payload. The empty payload of a clock tick counts as TICK."""
 
     STREAM_BOUND = 1
     STREAM_OWNED = 2
