@@ -214,9 +214,7 @@ def use_additions(data: Path, config: Path) -> RunningVenue:
         asyncio.run(trade_before_move(venue))
     with running_venue(move_to_cluster_and_back(data, config), config, None, "--safe-mode") as venue:
         asyncio.run(trade_after_move(venue))
-        venue.wait_for_events(
-            "segment archived"
-        )  # a move writes no archives, and the backup needs some
+        venue.wait_for_events("segment archived")  # a move writes no archives, and the backup needs some
         venue.wait_until_healthy()
     return venue
 
