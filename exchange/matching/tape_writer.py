@@ -492,7 +492,7 @@ class TapeWriter:
         self._append(record)
 
     def write_trade_amended(self, record: TradeAmended) -> None:
-        """Write a TradeAmended. Its ordinal is 0, so it must be the first report of the current input."""
+        """Write a TradeAmended. It gets the `ordinal` 0, so it must be the first report of the current input."""
         self._append(record, 2)
 
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
