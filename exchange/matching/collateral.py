@@ -180,7 +180,7 @@ def _find_payout_change(instrument: TradedInstrument, order: Order, lots: int) -
 
 
 def _find_budget_change(instrument: TradedInstrument, order: Order, price: int, lots: int, payout_after: int) -> int:
-    """Return what a fill adds to the cash outside the collateral, without its fee."""
+    """Return how a fill changes the cash that is not locked as collateral. The fee is not included."""
     sold = -lots if order.attributes.side is _BUY else lots
     payout_before = payout_after - _find_payout_change(instrument, order, lots)
     collateral_before = -payout_before if payout_before < 0 else 0

@@ -230,7 +230,7 @@ class Market:
             instrument.set_rules(self.rules)
 
     def note_auction_ends(self) -> None:
-        """Mark every instrument that is in an auction, so that `publish_bands` checks whether its end has changed."""
+        """Add every instrument in an auction to `changed_bands`, so that a new end time of the auction is published."""
         self.changed_bands.update((it.symbol, None) for it in self.instruments.values() if it.auction is not None)
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:

@@ -191,10 +191,10 @@ class ScopeHistory:
         return next(since for since, scope in self._scopes if scope.reads(stream))
 
     def sent_as(self, event: OrderEvent) -> str:
-        """Return the order-entry session that an earlier drop copy of this event named, for a resend.
+        """Return the order-entry session to name in a resent drop copy. It must be the same as in the original.
 
         That is normally decided by the scope at the event's time. But a gateway learns of a new scope with a short
-        delay, so it may have sent the copy under another scope. The other scopes are therefore tried too.
+        delay, so it may have sent the original under another scope. The other scopes are therefore tried too.
         """
         for scope in (self.at(event.transact_time), *(scope for _, scope in self._scopes)):
             if (session := scope.reporting_session(event)) is not None:

@@ -72,9 +72,10 @@ If _UNREAD_HEARTBEATS heartbeat intervals are longer, they apply instead.
 """
 _UNREAD_HEARTBEATS = 3
 LONGEST_QUEUE_S = 180
-"""How long a client's requests may wait unprocessed, if they also fill the connection's read-ahead buffer.
+"""A time limit with two uses.
 
-After that, the client is logged out. This is also how long a client that is still writing requests may read nothing.
+- A client is logged out if its requests have waited this long, and so many wait that its socket is not read.
+- A client that reads no output, but still writes requests, gets at least this long before it is disconnected.
 """
 RESET_LOGOUT_S = 10
 """How long a client has to answer the Logout for a sequence reset, if it has unacknowledged messages.
@@ -208,8 +209,9 @@ class OwnedSession:
         self.connection.handler = self
         self.store.writer.on_appended = self._write_journalled
         self._handle_events(logon_events, now)
-        # Process the messages that followed the Logon only now. If they had been received earlier, the journal's
-        # `settled_inbound_seq_num` could have counted them as durable before they were even published.
+        # Now process the messages that arrived behind the Logon. Passing them to the FIX session earlier would have
+        # advanced its inbound sequence number, so the journal could have saved them as received before they were
+        # published.
         self.on_data(b"", now)
 
     # --- ending

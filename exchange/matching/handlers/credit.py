@@ -226,7 +226,10 @@ class CreditHandler:
         return self._funds.find_cost(participant, attributes, price, lots)
 
     def _may_pass_offers(self, participant: str, attributes: OrderAttributes) -> bool:
-        """Return whether self-trade prevention may make a market buy need funds for more than the best offers."""
+        """Return whether a market buy can cost more than the best offers, because of self-trade prevention.
+
+        CANCEL_OLDEST cancels the buyer's own offers instead of trading with them, so the order may reach higher prices.
+        """
         prevention = find_prevention(participant, attributes, self._market.self_trade_modes)
         if prevention is not None and find_minimum(attributes):
             return True  # the budget must cover the whole FOK or MinQty minimum at the worst price

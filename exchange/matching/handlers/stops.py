@@ -66,10 +66,10 @@ class StopHandler:
     def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
         """Cancel the triggered stop-limit orders that rest through the wide band: bids above it and offers below it.
 
-        A stop is not checked against the band if it executes in an auction or after a halt, so that it can follow a
-        gap. It has then had its chance to trade at other orders' prices. If it stayed in the book, it would trade at
-        its own extreme limit. With volatility auctions it can stay, because a trade at that price would need an
-        auction.
+        A stop that triggers in an auction or after a halt skips the band check, so that it can trade however far the
+        price has jumped. Once continuous trading resumes, its remainder must not stay in the book, where an incoming
+        order would trade with it at its extreme limit price. With volatility auctions it can stay, because such a trade
+        would start an auction instead.
         """
         if instrument.volatility_auction_s:
             return

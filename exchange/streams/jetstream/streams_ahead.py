@@ -55,8 +55,8 @@ class StreamsAhead:
         latest, clock = self.find_latest(fold)
         clock = VenueClock(clock.time, clock.reading)
         clock.advance(entry.time)
-        # If venue time differs from the leader's clock, only the fold can compute it, because it then depends on the
-        # timestamps of all streams' messages.
+        # Venue time is normally the message's timestamp. While the two disagree, venue time depends on the timestamps
+        # of all streams' messages, which only the fold sees.
         if not 0 < predecessor <= known or not clock.agrees:
             return None
         if known == fold.sequence:

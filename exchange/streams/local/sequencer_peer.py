@@ -326,8 +326,8 @@ class Peer(asyncio.Protocol):
             for each in self._subscriptions.values()
             if each.sent_position < each.appender.levels[SEQUENCED] and not each.awaits_interval
         ]
-        # Send the blocks before the durable ends. A standby that knew its output to be durable already would not
-        # publish it, and the two replicas would never be compared.
+        # Send the blocks before the durable ends. Otherwise a standby would learn that the lead's copy of its output is
+        # already durable, and would not publish its own. The two replicas would then never be compared.
         for subscription in behind:
             # After a failed write, do not send blocks that are only sequenced. They may be missing from the log, so
             # their reader would have to rewind after the restart.

@@ -306,7 +306,8 @@ class SubscriptionTable:
         appender = subscription.appender
         self._served[appender].append(subscription)
         self._readers[appender].clear()
-        if subscription.level != SEQUENCED:  # it may need blocks that were sealed before it was added
+        # `announce` covers only future blocks. Earlier blocks may still await their commit, so wait for those too.
+        if subscription.level != SEQUENCED:
             self._awaiting_commit[subscription] = appender.sequenced
 
     def _stop_serving(self, subscription: ServedSubscription) -> None:

@@ -351,7 +351,10 @@ class ReportDispatcher:
         return self._streams_of.get(participant, ())
 
     def logged_on(self, participant: str) -> dict[str, SessionContext]:
-        """Return `ReportStream.logged_on` for a participant. Its sessions add and remove themselves."""
+        """Return a participant's order-entry sessions that are logged on at this gateway, by name.
+
+        The dict is not a copy. Each session adds itself to it at logon, and removes itself at logout.
+        """
         return self._logged_on.setdefault(participant, {})
 
     def subscribe_order_entry(self, participant: str, recipient: Recipient, on_control_record: ControlCallback) -> None:

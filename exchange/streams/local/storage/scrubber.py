@@ -106,7 +106,8 @@ class Scrubber:
                 verified, offset = verified + _STEP_BYTES, found.end
             else:
                 block_offset, header, _ = found
-                removed = min(block_offset - offset, _STEP_BYTES)  # skipping removed bytes takes time too
+                # Retention may have removed the bytes before this block. Skipping them takes time, so count them too.
+                removed = min(block_offset - offset, _STEP_BYTES)
                 verified += removed + header.size
                 offset = block_offset + header.size
             if verified >= _STEP_BYTES:
