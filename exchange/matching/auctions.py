@@ -66,15 +66,15 @@ def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, in
 
 def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> int:
     prices = [price for price, _ in candidates]
-    # If only the buyers have a surplus, `low` and `high` are both the highest candidate. If only the sellers have one,
-    # both are the lowest.
+    # Market pressure narrows the candidates to the range from `low` to `high`. If only the buyers have a surplus, that
+    # range is just the highest candidate. If only the sellers have one, it is just the lowest.
     low = max((price for price, surplus in candidates if surplus > 0), default=min(prices))
     high = min((price for price, surplus in candidates if surplus < 0), default=max(prices))
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
 
 
 def _move_towards(reference: int, outcome: AuctionPrice, buys: Interest, sells: Interest) -> int:
-    """Return the price nearest to the reference price at which an outcome's volume still trades."""
+    """Return the price nearest to the reference price at which the whole volume of `outcome` would still trade."""
     rises = outcome.price < reference
     losing_side = buys if rises else sells
     lots, last_limit = losing_side.market, reference
@@ -91,7 +91,7 @@ def prepare_uncross(market: Market, instrument: TradedInstrument, live: LiveOrde
     A buy costs too much if it exceeds its participant's `max_notional` or budget.
     """
     outcome = _find_outcome(instrument)
-    # In a collateralized contract, a market buy has already reserved its worst case.
+    # In a collateralized contract, a market buy has reserved funds for its worst price, so it cannot lack any.
     may_lack_funds = market.credit and instrument.max_price is None
     while outcome is not None and (
         _cancel_too_large(market, instrument, outcome.price, live)
@@ -121,7 +121,8 @@ def uncross(
     for order in _list_collected(instrument):
         live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
-    # Stop counting open lots if only the auction needed them. The count would slow down continuous trading.
+    # A check during the auction may have started a running count of the open lots. Stop that count unless the
+    # instrument always needs it, because it slows down continuous trading.
     market.count_open_lots(instrument)
 
 
@@ -131,7 +132,7 @@ def is_crossed(instrument: TradedInstrument) -> bool:
 
 
 def is_price_outside_wide_band(instrument: TradedInstrument) -> bool:
-    """Return whether the auction price is outside the wide band, before it is moved towards the reference price."""
+    """Return whether the auction price, before any move towards the reference price, is outside the wide band."""
     outcome = find_auction_price(*_collect_interest(instrument), instrument.reference.price)
     return outcome is not None and not instrument.band.is_in_wide_limits(outcome.price)
 
@@ -154,7 +155,8 @@ def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, l
             unfunded.append(order)
         else:
             funds.reprice(order, price)
-            market.recount(order)  # the sums in OpenLots must stay correct, in case the auction is extended
+            # OpenLots caches a sum of the reservations. Update it, because the auction may yet be extended.
+            market.recount(order)
     for order in unfunded:
         live.cancel(order, market.explain_unfunded(order))
     return bool(unfunded)
@@ -193,7 +195,7 @@ def _collect_interest(instrument: TradedInstrument) -> tuple[Interest, Interest]
     """Return the buys and the sells that could trade in an uncross."""
     book, waiting = instrument.book, instrument.waiting
     market_buys, market_sells = _count_lots(waiting.market_buys), _count_lots(waiting.market_sells)
-    # A level beyond the best opposite price has no volume, unless the opposite side has market orders.
+    # Skip the levels that do not reach the best opposite price. Only opposite market orders can trade with them.
     bids = _collect_levels(book.bids, book.asks.best(), market_sells > 0)
     asks = _collect_levels(book.asks, book.bids.best(), market_buys > 0)
     return Interest(market_buys, bids), Interest(market_sells, asks)

@@ -14,7 +14,7 @@ from exchange.records.trading.order_entry import OrderAttributes, Side
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 _MIN_REJECTS = 10
-"""The rejects that a series needs to raise an alert. A trader who mistypes a price and retries causes fewer."""
+"""The fewest rejects in a series that raise an alert. A trader who mistypes a price and retries causes fewer."""
 _MIN_DURATION_NS = 30 * SECOND_NS
 _FORGET_AFTER_NS = 900 * SECOND_NS
 """How long after its last reject a series is forgotten.
@@ -27,8 +27,8 @@ It is long, because members stop sending orders after a while, and the operator 
 class _Series:
     """A series of band rejects in one instrument, from the time `first` to the time `last`.
 
-    Two fields describe the instrument at the start of the series. `market` has its number of trades and the limits of
-    its band. `orders` is its number of accepted orders.
+    `market` and `orders` describe the instrument as it was when the series began. `market` is (number of trades, lowest
+    price of the band, highest price of the band). `orders` is the number of accepted orders.
     """
 
     market: tuple[int, int, int]
@@ -75,8 +75,8 @@ class BandRejectCounter:
         """Return the symbols in which the band blocks trading, each with the number of participants it has rejected."""
         blocked = {}
         for symbol, series in self._series.items():
-            # With only one participant, the rejects themselves must span the minimum duration. A short burst is just
-            # that participant's mistake, even if the market then stays quiet.
+            # If several participants were rejected, measure the series up to now. If only one was, measure it up to its
+            # last reject: a short burst is just that participant's mistake, even if the market then stays quiet.
             end = now if len(series.participants) > 1 else series.last
             is_long = series.rejects >= _MIN_REJECTS and end - series.first >= _MIN_DURATION_NS
             if is_long and self._continues(series, instruments[symbol], now):
@@ -86,8 +86,8 @@ class BandRejectCounter:
     def _continues(self, series: _Series, instrument: TradedInstrument, now: UtcNs) -> bool:
         """Return whether a series still suggests that the band blocks trading.
 
-        A trade or a move of the band ends the series. So does accepting more orders than the band has rejected as too
-        aggressive.
+        A trade or a move of the band ends the series. It also ends once the orders that were accepted since it began
+        outnumber its `aggressive_rejects`.
         """
         # With volatility auctions, even blocked orders are accepted, so the number of accepted orders says nothing.
         accepted = 0 if instrument.volatility_auction_s else self._orders.get(instrument.symbol, 0) - series.orders

@@ -88,8 +88,8 @@ class Exposure:
     def find_reservation(self, payout: int, without: Order | None = None, added: Claim = NO_CLAIM) -> int:
         """Return what the orders must reserve: the requirement (see collateral.py) minus the position's collateral.
 
-        `payout` is what the position gets if the contract pays its `max_price`. It is negative for a short position. To
-        try out a change, pass an order to leave out as `without`, and a claim to include as `added`.
+        `payout` is what the participant's position receives if the contract pays its `max_price`. It is negative for a
+        short position. To try out a change, pass an order to leave out as `without`, and a claim to include as `added`.
         """
         at_zero, at_max = self._add_up(without, added)
         uncovered = at_max - payout
@@ -180,20 +180,26 @@ class Credit:
         These orders have no entries in `reservations`.
         """
         self.estimates: dict[int, int] = {}
-        """The estimated price, in ticks, for which each live buy without a limit reserves funds. By order position."""
+        """By order position, the estimated price in ticks at which each live market or stop buy reserves funds.
+
+        A buy with a limit or a price bound has no entry, because it reserves funds at that price.
+        """
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
         """The requests that wait for funds, by log position, oldest first."""
         self.parked_stops: OrderedDict[int, ParkedStop] = OrderedDict()  # a dict is slow to find its first entry
-        """The triggered stops that wait for funds, by order position, in the order in which they were triggered.
+        """The triggered stops that wait for funds, by order position. The first to be triggered comes first.
 
-        They are released before the parked requests.
+        They are retried before the parked requests.
         """
         self.is_suspended = False
         """Whether the budgets are out of use, because the matcher and the ledger may disagree about their amounts."""
         self.blocked_through = -1
-        """The log position up to which the ledger's last BlockOrders has rejected the participant's requests."""
+        """The log position of the last budget request that the ledger's latest BlockOrders covers, or -1.
+
+        The block rejects the orders and replaces that were parked up to this position.
+        """
         self.granted_since_block: dict[str, None] = {}
-        """The assets that the ledger has granted for a request after `blocked_through`.
+        """The assets in which the ledger has granted a budget request that was made after `blocked_through`.
 
         The ledger grants nothing to a blocked account, so any entry shows that the block has ended.
         """

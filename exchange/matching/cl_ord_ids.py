@@ -48,7 +48,7 @@ PAGE = 512
 """The number of ClOrdIDs in one page, which is an immutable part of a snapshot. Changing it changes the format."""
 
 OrderGroup = tuple[str, str, int]
-"""The session, symbol and side of an order, by which mass requests select."""
+"""The session, symbol and side of an order. A mass request selects orders by these three fields."""
 
 _Entry = TypeVar("_Entry")
 
@@ -105,14 +105,15 @@ class Generation:
         self.pages: list[bytes] = []
         """The encoded snapshot pages. They hold all but the newest entries of `positions` and `terminal_records`."""
         self.adopted = 0
-        """The number of entries that came from other partitions. They do not count towards the limit."""
+        """The number of entries that came from other partitions. They do not count towards `remembered_orders`."""
         self._paged_count = 0
 
     def close_page(self) -> None:
         """Encode the entries that are not yet in a page.
 
-        The matcher does this as it goes, while the entries are still in the CPU cache. In the forked child that writes
-        a snapshot, cache misses and copy-on-write would make it several times slower.
+        The matcher encodes each page as soon as it is full, while the entries are still in the CPU cache. Leaving that
+        to the forked child that writes a snapshot would be several times slower, because of cache misses and
+        copy-on-write.
         """
         page = msgspec.msgpack.encode(self._unpaged_entries())
         self.pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
@@ -143,8 +144,8 @@ class Generation:
         """Return the unpaged ClOrdIDs, their order positions and their terminal records."""
         count = len(self.positions) - self._paged_count
         positions = _last(self.positions.values(), count)
-        # An order has a further ClOrdID for each replace and cancel. Store its terminal record only once in the page,
-        # with the first of these IDs.
+        # Each replace or cancel gives an order another ClOrdID, so an order can appear several times in a page. Store
+        # its terminal record only with the first of its IDs, and None with the others.
         records = dict(zip(positions, map(self.terminal_records.get, positions), strict=True))
         return ClOrdIdPage(_last(self.positions, count), positions, [*map(records.pop, positions, repeat(None))])
 
@@ -194,7 +195,8 @@ class ClOrdIds:
         self.rejected_replaces: dict[str, int] = {}
         """Maps the ClOrdID of each rejected replace to its order's position, oldest first.
 
-        It is separate from the history, because a replace that the gateway did not admit leaves its ClOrdID unused.
+        The history cannot serve for this, because an ID in the history counts as used. If the gateway did not admit a
+        replace, the member may use its ClOrdID again.
         """
         self.younger = Generation(1)
         self.older = Generation(0)
@@ -266,8 +268,8 @@ class ClOrdIds:
         """Remember the ClOrdID of a rejected replace, so that a later request can refer to the order by it.
 
         The member may have sent a cancel with this ID as OrigClOrdID before it saw the reject. That cancel can arrive
-        after any number of other requests. So besides the most recent entries, the latest entry of each live order is
-        kept.
+        after any number of other requests. So pruning keeps the latest rejected replace of each live order, however
+        old, as well as the last RECENT_REJECTED_REPLACES entries.
         """
         rejected = self.rejected_replaces
         rejected.pop(cl_ord_id, None)
@@ -280,8 +282,8 @@ class ClOrdIds:
     def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
         """Add the ClOrdIDs that a moved instrument brings from another partition. This evicts nothing.
 
-        `order_position` is MOVED_ORDER or NO_ORDER. Each ID is remembered for as long as a new one. An ID that already
-        identifies an order in this partition keeps that meaning.
+        `order_position` is MOVED_ORDER or NO_ORDER. The IDs go into the younger generation, as if they had just been
+        used. An ID that already identifies an order in this partition goes on identifying that order.
         """
         younger = self.younger
         for cl_ord_id in cl_ord_ids:
@@ -293,7 +295,7 @@ class ClOrdIds:
                     younger.close_page()
 
     def _close_page(self, full: bool) -> None:
-        """Close a page of the younger generation. If that generation is `full`, make it the older one."""
+        """Encode the younger generation's newest entries as a page. If it is `full`, make it the older generation."""
         self.younger.close_page()
         if self._evicted.pages:
             self._evicted.pages.pop()
@@ -314,8 +316,9 @@ class ClOrdIds:
         return unneeded
 
     def _copy_latest(self, count: int) -> Generation:
-        """Return a new generation with the latest `count` IDs: the last ones of the older, then all of the younger."""
-        # Use a new number. It is part of each page's name, and a name must always stand for the same content.
+        """Return a new generation with the latest `count` IDs of the two current generations."""
+        # Give the copy a new generation number. The number is part of the name of each snapshot page, and a name must
+        # never be reused for different content.
         latest = Generation(self.younger.number + 1)
         latest.positions.update(_last(self.older.positions.items(), count - len(self.younger.positions)))
         latest.positions.update(self.younger.positions)
@@ -416,7 +419,7 @@ def resolve_order(ids: ClOrdIds | None, cl_ord_id: str, order_position: int | No
 def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> ResolvedOrder:
     """Rebuild a terminal order from the record of its last trade, bust or correction.
 
-    If that record shows the order as still live, its status is given as canceled.
+    If the record shows an open quantity, the order ended later in some other way, and is reported as canceled.
     """
     is_maker = record.maker.order_position == order_position
     half, status = record.maker if is_maker else record.taker, OrdStatus.FILLED
@@ -426,7 +429,11 @@ def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> Re
 
 
 def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return two lists of remembered ClOrdIDs, oldest first: those of orders in `symbol`, and those of no order."""
+    """Return two lists of remembered ClOrdIDs, each oldest first.
+
+    The first has the IDs of orders in `symbol`. The second has the IDs that identify no order, such as those of
+    rejected requests.
+    """
     orders, others = list[str](), list[str]()
     for cl_ord_id, position in (ids.older.positions | ids.younger.positions).items():
         target = resolve_order(ids, cl_ord_id, position)
@@ -438,7 +445,7 @@ def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[
 
 
 def is_moved_order(ids: ClOrdIds, cl_ord_id: str) -> bool:
-    """Return whether a ClOrdID identifies an order in the previous partition of its instrument."""
+    """Return whether a ClOrdID identifies an order that was entered before its instrument moved to this partition."""
     return ids.position_of(cl_ord_id) == MOVED_ORDER
 
 
@@ -448,13 +455,13 @@ def _resolve_terminal_order(payload: bytes, order_position: int, cl_ord_id: str)
             return resolve_last_report(record, order_position)
         case OrderCanceled(requester=requester):
             order = _rebuild_order(record)
-            # A client that asks by the cancel's ClOrdID expects that ID in the reply, as in the report of the cancel.
+            # If the client asks by the ClOrdID of the cancel request, reply with that ID, as the cancel's report did.
             if record.reason is CancelReason.REQUESTED and requester is not None and requester.cl_ord_id == cl_ord_id:
                 order.cl_ord_id = cl_ord_id
             return ResolvedOrder(order, OrdStatus.CANCELED, record.units)
         case OrderExpired():
             return ResolvedOrder(_rebuild_order(record), OrdStatus.EXPIRED, record.units)
-    assert isinstance(record, OrderReplaced)  # replaced down to its cumulative quantity
+    assert isinstance(record, OrderReplaced)  # a replace ended the order by lowering its quantity to CumQty
     return ResolvedOrder(_rebuild_order(record), OrdStatus.FILLED, record.units)
 
 

@@ -76,11 +76,14 @@ class Collateral:
         return Claim(cost, cost - payout if cost > payout else 0)
 
     def find_claim_at_limit(self, order: Order, lots: int) -> Claim:
-        """Return the claim of `lots` of an accepted order, at its limit or price bound, or else at the worst price."""
+        """Return the claim of `lots` of an accepted order.
+
+        The order is valued at its limit or its price bound. If it has neither, it is valued at the worst price.
+        """
         return self.find_claim(order.participant, order.attributes, order.price or None, lots)
 
     def find_need(self, participant: str, symbol: str, claim: Claim, replaced: Order | None = None) -> int:
-        """Return how much `claim` adds to what a participant must reserve. The order `replaced` is left out."""
+        """Return how much `claim` adds to a participant's reservation, as if the order `replaced` were already gone."""
         exposure, payout = self._find_exposure(participant, symbol), self._find_payout(participant, symbol)
         return exposure.find_reservation(payout, replaced, claim) - exposure.find_reservation(payout, replaced)
 
@@ -142,7 +145,7 @@ class Collateral:
             del credit.exposures[symbol]
 
     def spend(self, order: Order, price: int, lots: int, fee: int) -> None:
-        """Apply a fill to the budget, after it has changed the position. `fee` is not negative."""
+        """Apply a fill to the budget. The position must already include the fill. `fee` is not negative."""
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
         payout_after = self._find_payout(participant, instrument.symbol)
         change = _find_budget_change(instrument, order, price, lots, payout_after) - fee

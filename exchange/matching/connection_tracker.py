@@ -66,7 +66,7 @@ class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
     canceled_at: UtcNs = 0
 
     def on_connected(self, position: int, connected: SessionConnected) -> None:
-        """Record a new connection, which voids a pending cancel on disconnect. Ignore a stale fencing token."""
+        """Record a new connection, and call off any pending cancel on disconnect. Ignore a stale fencing token."""
         if connected.fencing_token <= max(self.fencing_token, self.canceled_for):
             return
         self.connections.append((connected.fencing_token, position))
@@ -135,15 +135,15 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
         return connection
 
     def canceled_at(self, participant: str, session: str) -> UtcNs:
-        """Return when a disconnect or a data loss last canceled the session's orders, or 0 if none has."""
+        """Return the time at which a disconnect or a data loss last canceled the session's orders, or 0 if never."""
         connection = self.sessions.get((participant, session))
         return self.lost_at if connection is None else max(self.lost_at, connection.canceled_at)
 
     def set_back(self, now: UtcNs) -> None:
-        """Move the time of any later cancel back to `now`, after venue time has been set back.
+        """Adjust to venue time being set back to `now`: move every later cancel time back to `now`.
 
-        A resent order is stale if it was first sent before the last cancel. With a cancel in the future, every resent
-        order would be stale.
+        A resent order is stale if it was first sent before the last cancel. With a cancel time in the future, every
+        resent order would be stale.
         """
         self.lost_at = min(self.lost_at, now)
         for connection in self.sessions.values():

@@ -46,7 +46,7 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import CancelReason, Requester
 
 SHORT_SEARCH = VISITS_PER_RECORD
-"""How many orders or price levels a search of the book may visit once the participant has used up its search quota."""
+"""The most orders or price levels that a book search may visit for a participant whose search quota is used up."""
 
 MAX_SWEEP_LEVELS = 100
 """The most price levels that are read to find the cost of a market order.
@@ -57,8 +57,8 @@ For an order that reaches deeper, the matcher asks the ledger for all the partic
 MAX_REFILLS = 100
 """The most iceberg refills that one input record may cause.
 
-After that, icebergs trade their hidden quantity directly. Canceling the incoming order instead would penalize it for
-another member's small peak.
+After that, icebergs trade their hidden quantity directly. The incoming order is not canceled, because it is not to
+blame for another member's small peak.
 """
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
@@ -81,7 +81,7 @@ class Executor:
         """Match an order, then rest or cancel its remainder. An order that cannot trade yet only rests.
 
         The order is new, triggered, or was replaced and lost time priority. It is neither in the book nor registered as
-        live. The caller must run the stops afterwards.
+        live. Its trades may trigger stops, which the caller must execute afterwards with `StopHandler.run`.
         """
         attributes = order.attributes
         instrument = self._market.instruments[attributes.symbol]
@@ -95,7 +95,7 @@ class Executor:
             self._match(instrument, order, limit)
         elif _can_join_auction(attributes):
             self._live.rest(instrument, order)
-        else:  # only a triggered stop gets here: an auction rejects a new IOC, FOK or MinQty order
+        else:  # a triggered stop that is IOC, FOK or MinQty; an auction rejects new orders of these kinds earlier
             self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
 
     def enter_plain(self, instrument: TradedInstrument, order: Order, request: NewOrder) -> None:
@@ -233,17 +233,20 @@ class Executor:
             self._live.rest(instrument, taker, traded)
 
     def _is_limited_by_funds(self, instrument: TradedInstrument, taker: Order) -> bool:
-        """Return whether a market order must stop when its budget runs out: it spends cash, and is credit-checked."""
+        """Return whether a market order must stop trading when its budget runs out.
+
+        That is so if the order spends cash and its participant is credit-checked.
+        """
         spends_cash = taker.attributes.side is _BUY or instrument.max_price is not None
         return spends_cash and taker.participant in self._market.credit
 
     def _count_blocked_trade(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
-        """Count `taker` for monitoring if it reaches the best opposite price, and that price is outside the band.
+        """Count `taker` as blocked by the band if it reaches the best opposite price, and that is outside the band.
 
-        Some orders cannot start a volatility auction, so even an instrument with such auctions can be blocked by its
-        band.
+        The count is for monitoring. It is needed even in an instrument with volatility auctions, because some orders,
+        such as IOC orders, cannot start an auction.
         """
         best = opposite.best()
         if best is None or instrument.band.lowest <= best <= instrument.band.highest:
@@ -254,10 +257,11 @@ class Executor:
     def _cancel_through_band(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
-        """Cancel the resting orders through the band that `taker` reaches, unless it can start an auction with them.
+        """Cancel the resting orders that are priced through the band and within the limit of `taker`.
 
-        A bid above the band, or an offer below it, can trade only in an auction. If it stayed, it would block the
-        orders behind it (docs/reference/rules.md, orders through the band).
+        An order is through the band if it is a bid above it or an offer below it. It can trade only in an auction, and
+        until then would block the orders behind it. So it stays only if `taker` can start an auction with it
+        (docs/reference/rules.md, orders through the band).
         """
         market, now, attributes = self._market, self._tape.now, taker.attributes
         is_post_only = attributes.options is not None and attributes.options.post_only
@@ -267,7 +271,7 @@ class Executor:
             if not is_post_only:
                 prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
                 if prevention is not None and prevention.covers(maker):
-                    break  # self-trade prevention comes first
+                    break  # the two orders are in one self-trade group, so leave them to self-trade prevention
                 can_start = _can_join_auction(attributes) and may_start_auction(market, instrument, taker, now)
                 if can_start and not is_barred(market, instrument, maker, now):
                     break
@@ -283,8 +287,8 @@ class Executor:
         max_visits = self._find_search_limit(taker.participant)
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         can_fill, visits = search_minimum(prevention, opposite, limit, lots, max_visits)
-        # The search is not charged. The orders that it visited are about to be filled, and their quota was charged on
-        # entry.
+        # Do not charge the search quota for a search that succeeds. The orders that it visited are about to be filled,
+        # and each of them has already paid for that work when it was entered.
         if can_fill:
             return False
         self._charge_search(taker.participant, visits)
@@ -295,12 +299,12 @@ class Executor:
         return True
 
     def _limit_to_funds(self, taker: Order, limit: int | None, lots: int) -> int | None:
-        """Return `limit`, tightened to a price in ticks at which the budget of a market order covers `lots`."""
+        """Return a limit price in ticks, no worse than `limit`, at which a market order can afford `lots`."""
         funds = self._market.funds
         if self._market.instruments[taker.attributes.symbol].max_price is not None:
             return funds.collateral.find_affordable_limit(taker, limit, lots)
-        # With self-trade prevention, the order may skip its participant's own offers and pay higher prices. The cost of
-        # the best levels would then be too low an estimate.
+        # Estimate the cost from the best offers, but not for an order with self-trade prevention. That order may skip
+        # its participant's own offers and pay higher prices, so the estimate would be too low.
         has_prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes) is not None
         cost = None if has_prevention else self.find_sweep_cost(taker.participant, taker.attributes, limit, lots)
         unused = funds.find_budget(taker.participant, taker.attributes).unused
@@ -340,7 +344,8 @@ class Executor:
             self._cause, self._refills = self._tape.cause, 0
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         lowest, highest = 1, MAX_INT
-        # Copy the band's limits. Without the rule `holds_band_during_stops`, each trade in the loop moves the band.
+        # Copy the band's limits before the loop, so that they stay fixed for this order. Under the older rules, without
+        # `holds_band_during_stops`, each trade moves the band.
         if instrument.volatility_auction_s:
             lowest, highest = instrument.band.lowest, instrument.band.highest
         while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
@@ -384,7 +389,7 @@ class Executor:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
-        if prevention is not None:  # prevent self-trades now, because the uncross does not
+        if prevention is not None:  # apply self-trade prevention now, because the uncross will ignore it
             max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, prevention, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
@@ -402,13 +407,13 @@ class Executor:
         funds = self._market.funds
         if instrument.max_price is not None:
             return funds.collateral.is_affordable(taker, limit, taker.leaves)
-        # An order with a price bound rests like a limit order, so all of it must be covered. An order without a bound
-        # needs only one lot now, because its funds are checked again at the uncross.
+        # An order with a price bound joins the auction like a limit order, so the budget must cover all its lots. For
+        # an order without a bound, one lot is enough now, because its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         return funds.count_affordable(taker, price, lots) == lots
 
     def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
-        """Cancel or decrement the orders, the resting one first. Return whether the incoming order remains."""
+        """Prevent a self-trade by canceling or decrementing one or both orders. Return whether `taker` remains."""
         lots = min(taker.leaves, maker.leaves)
         if mode is SelfTradeMode.DECREMENT and lots < maker.leaves:
             self._live.set_open_quantity(maker, maker.leaves - lots)
@@ -454,7 +459,7 @@ class Executor:
         reference.last_trade_price = price
         if band.width_bps is not None:
             band.follow_trade(price)
-            if band.state is HELD:  # `StopHandler.run` releases a held band, even if there are no stops
+            if band.state is HELD:  # request a call of `StopHandler.run`, which lets a held band move again
                 instrument.must_run_stops = True
 
     def _finish_fill(
@@ -470,7 +475,7 @@ class Executor:
             market.positions.net[instrument.symbol][order.participant] += bought * instrument.lot_quantity
             market.positions.changed[instrument.symbol] = None
         if order.participant in market.credit or instrument.symbol in market.open_lots:
-            self._live.set_open_quantity(order, order.leaves)  # which frees the reservation of the filled lots
+            self._live.set_open_quantity(order, order.leaves)  # frees the reservation of the filled lots
         if order.participant in market.credit:
             market.funds.spend(order, price, lots, fee)
         if not order.leaves:
@@ -478,9 +483,10 @@ class Executor:
 
 
 def _set_limit(order: Order, instrument: TradedInstrument) -> int | None:
-    """Return an order's limit in ticks, or None for any price. An order without a price gets its price bound first.
+    """Return an order's limit in ticks, or None for any price.
 
-    A triggered stop or a replaced market order keeps its existing bound, because it has reserved funds at that price.
+    If `order.price` is not set, first set it to the order's price bound. A triggered stop or a replaced market order
+    keeps its existing bound, because it has reserved funds at that price.
     """
     if not order.price:
         order.price = find_price_bound(order.attributes, instrument) or 0

@@ -81,8 +81,8 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
 def find_overdue_fees(market: Market, participant: str, instrument: TradedInstrument) -> int:
     """Return the exact carried fees that a credit-checked participant's next buy must cover on top of its own cost.
 
-    These are all whole units of the carried sum except the first. Without this, a buyer that always spends its whole
-    budget would never pay them.
+    One whole minor unit may stay carried, and any further whole units are overdue. If 3.4 cents are carried, 2 are
+    overdue. Without this rule, a buyer that always spends its whole budget would never pay them.
     """
     carried = market.fees.carried.get((participant, instrument.quote_asset), 0)
     unit = EXACT_UNITS[instrument.quote_scale]
@@ -119,12 +119,13 @@ def _collect(
     if carried >= unit and rate > 0:
         value = price * lots * instrument.tick_value
         if instrument.max_price is not None and order.participant in market.credit:
-            is_self_trade = other.participant == order.participant  # both orders would count the same spare funds
+            # In a self-trade, collect no carried fees. Both orders would try to pay them from the same spare funds.
+            is_self_trade = other.participant == order.participant
             funds = 0 if is_self_trade else _find_spare_cash(market, order, price, lots, rounded)
         elif order.attributes.side is _BUY and order.participant in market.credit:
             funds = _find_spare_budget(market, order, lots, cost=value + rounded)
         else:
-            funds = value - rounded  # a seller's proceeds
+            funds = value - rounded  # collect at most the trade's value after the fee: a seller's proceeds
         if funds >= unit:
             units = (carried if carried < funds else funds) // unit
             amount, carried = amount + units, carried - units * unit
@@ -133,9 +134,10 @@ def _collect(
 
 
 def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> Fee:
-    """Return `fee`, lowered by the whole units that the venue owes if the participant's carried sum is negative.
+    """Return `fee`, lowered by the whole minor units that the venue owes the participant.
 
-    The amount paid back is at most what the venue earns from the two fees of this trade.
+    The venue owes them if the participant's carried sum is negative. It pays back at most what it earns from the two
+    fees of this trade.
     """
     key = order.participant, fee.asset
     carried = market.fees.carried[key]
@@ -144,7 +146,7 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
     unit = EXACT_UNITS[fee.decimals]
     available = int(fee.amount) + (0 if other_fee is None else int(other_fee.amount))
     if not fee.is_rebate:
-        available = min(available, int(fee.amount))  # a fee does not become a rebate
+        available = min(available, int(fee.amount))  # never lower a fee below 0, which would make it a rebate
     units = min(-carried // unit, available)
     if units <= 0:
         return fee
@@ -155,7 +157,7 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
 def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> int:
     """Return the budget that a credit-checked buyer can spare for carried fees, after it pays `cost` for `lots`.
 
-    What the rest of its order still needs is not spare.
+    The funds that the unfilled part of the order still needs do not count as spare.
     """
     funds, attributes = market.funds, order.attributes
     spare = funds.find_budget(order.participant, attributes).unused - cost
@@ -178,7 +180,7 @@ def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> in
 def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: int) -> int:
     """Return the budget that a participant can spare for carried fees after a fill in a collateralized contract.
 
-    What its collateral and its orders will need is not spare.
+    The funds that the participant needs for collateral and for its open orders do not count as spare.
     """
     collateral, attributes = market.funds.collateral, order.attributes
     is_live = order.position in market.participants[order.participant].live_positions

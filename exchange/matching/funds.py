@@ -91,7 +91,9 @@ class Funds:
         return self.find_cost(order.participant, order.attributes, price, order.leaves) - self.find_reservation(order)
 
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
-        """Deduct a fill and a buyer's fee from a credit-checked participant's budget. Update its position first.
+        """Deduct a fill and a buyer's fee from a credit-checked participant's budget.
+
+        The participant's position must already include the fill.
 
         Rebates and the proceeds of a sale are not added to the budget: the ledger must book and grant them first. The
         exception is the proceeds of a collateralized contract, which can be spent at once.
@@ -111,7 +113,7 @@ class Funds:
 
 def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
     """Return the likely price in ticks of a market buy that waits for a trigger or an auction, or 0 if unknown."""
-    # A stop keeps its stop price as the estimate, so that triggering it does not raise its reservation.
+    # Use a stop's stop price even after it has been triggered, so that the trigger does not raise its reservation.
     if attributes.options is not None and attributes.options.stop_price:
         return attributes.options.stop_price
     if instrument.auction is not None and instrument.auction.indicated is not None:

@@ -29,7 +29,10 @@ REMEMBERED_ORDER_DAYS = 4
 """The default of the limit `remembered_order_days`. It covers a long weekend of a venue that has no schedule."""
 
 AGELESS_IDS = 1_000
-"""How many of a participant's latest ClOrdIDs are kept at any age. A client asks about them after a long absence."""
+"""How many of a participant's latest ClOrdIDs are kept at any age.
+
+A client that returns after a long absence can then still ask about its last orders.
+"""
 
 _PARTICIPANTS_PER_TICK = 8
 _FREED_IDS_PER_TICK = 4_096
@@ -50,7 +53,10 @@ class AgingState(msgspec.Struct, forbid_unknown_fields=True):
     A participant with too few IDs to forget any has no entry.
     """
     paused: dict[str, tuple[int, int]] = {}
-    """By participant whose aging is paused: the number and the size of its younger generation just after the move."""
+    """The participants whose aging is paused, because an instrument's ClOrdIDs have moved here.
+
+    Each value is the number and the size of the participant's younger generation just after that move.
+    """
 
 
 class IdAging:

@@ -139,12 +139,15 @@ class TradedInstrument:
         """
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
-        """The participants that may not start a volatility auction, each with the day of its bar as YYYYMMDD."""
+        """The participants that are barred from starting a volatility auction.
+
+        Each value is the trading day on which the bar applies, as YYYYMMDD.
+        """
         self.min_notional: tuple[int, int] | None = None
         """The smallest allowed value of an order, in the quote asset, as (mantissa, decimals)."""
         self.waiting = WaitingOrders()
         self.must_run_stops = False
-        """Whether `StopHandler.run` may have work to do: a stop has yet to execute, or the band is held.
+        """Whether `StopHandler.run` may have work to do: executing stops, or letting a held price band move again.
 
         The flag only saves time. It may be True when there is no work, but never False when there is.
         """
@@ -185,7 +188,7 @@ class TradedInstrument:
         self.set_volatility_auctions(listing.volatility_auction_s)
         self.reference.set_operator_price(listing.reference_ticks, self.rules)
         self.band.set_width(listing.price_band_bps, position)
-        self.book.bids.is_changed = True  # the reference price affects the indicative price
+        self.book.bids.is_changed = True  # recompute the indicative price, which depends on the reference price
 
     def set_volatility_auctions(self, length_s: int | None) -> None:
         """Set the length of a volatility auction. With None, there are none, and the band rejects orders instead."""
@@ -195,14 +198,14 @@ class TradedInstrument:
         """Follow the market's new rules."""
         self.rules = self.band.rules = rules
         self.band.update()
-        self.book.bids.is_changed = True  # the band affects the indicative price
+        self.book.bids.is_changed = True  # recompute the indicative price, which depends on the band
 
     def enter_phase(self, phase: TradingPhase, end: UtcNs | None = None) -> None:
         """Change the trading phase, without touching any order. `end` is the time limit of an auction."""
         self.phase = phase
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
-        self.book.bids.is_changed = True  # a new auction has published no indicative price
+        self.book.bids.is_changed = True  # so that a new auction publishes its first indicative price
         self.band.is_in_auction = phase.is_auction
         self.band.update()
 
@@ -220,10 +223,10 @@ class TradedInstrument:
         """
         self.reference.restate_last_trade(cause, price)
         self.band.restate_last_trade(cause, price)
-        self.book.bids.is_changed = True  # the last trade price affects the indicative price
+        self.book.bids.is_changed = True  # recompute the indicative price, which depends on the last trade price
 
     def clear_prices(self, position: int) -> None:
-        """Forget the reference price and the trades before a position. The caller must then apply a listing."""
+        """Forget the reference price and the trades before the log `position`. The caller must then apply a listing."""
         self.reference.clear(position)
         self.band.widen(position)
 
@@ -243,6 +246,8 @@ def find_tick_value(units: Units) -> int:
 def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
     """Return the price bound in ticks of a market or stop order that enters now, or None if it has none.
 
+    The price bound is the worst price at which price protection lets the order trade.
+
     For a triggered stop, return None. It keeps any bound that it got on entry, because it has reserved funds at that
     price.
     """
@@ -252,8 +257,8 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
     meets_book = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
     _, opposite = instrument.sides[side]
     start = opposite.best() if meets_book else None
-    # Neither price is safe alone: the best price may come from a single absurd order, and one small trade can move the
-    # reference price. So measure from whichever is better for the order, which gives the tighter bound.
+    # Measure the bound from the best opposite price or the reference price, whichever gives the tighter bound. Neither
+    # is safe alone: a single absurd order can set the best price, and one small trade can move the reference price.
     if instrument.protection_bps is not None and (reference := _find_reference(instrument)):
         start = (min if side is Side.BUY else max)(start or reference, reference)
     return _protect(start, side, instrument)

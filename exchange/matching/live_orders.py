@@ -36,9 +36,10 @@ class LiveOrders:
     def set_open_quantity(self, order: Order, lots: int) -> None:
         """Set a live order's open quantity to `lots`, and reserve funds for exactly that quantity.
 
-        An order that is reduced keeps its time priority. If `lots` is 0, the order is removed from its queue, but its
-        `leaves` stays unchanged for its report. If `leaves` equals `lots` already, because the order is new or the book
-        has just filled it, only the reservation changes.
+        - If `lots` is 0, the order is removed from its queue. Its `leaves` stays unchanged, because its report needs
+          it.
+        - If `lots` is less than `leaves`, the order is reduced, and keeps its time priority.
+        - If `lots` equals `leaves`, as for a new or a just filled order, only the reservation changes.
         """
         if not lots and order.leaves:
             order.level.side.remove(order)
@@ -61,7 +62,7 @@ class LiveOrders:
             market.track_expiry(order)
 
     def take_out(self, order: Order) -> None:
-        """Remove a live order from its queue and free its funds, so that it can be matched again. Write no report."""
+        """Remove a live order from its queue and free its funds, so that it can enter anew. Write no report."""
         self.set_open_quantity(order, 0)
         self._market.participants[order.participant].remove_live(order)
 
@@ -87,7 +88,7 @@ class LiveOrders:
         elif not order.price:
             instrument.waiting.add_market_order(order)
         else:
-            if attributes.order_type == MARKET:  # it joins an auction with its price bound as its limit
+            if attributes.order_type == MARKET:  # it joins the auction as a limit order at its price bound
                 instrument.has_auction_orders = True
             side, _ = instrument.sides[attributes.side]
             side.add(order)
@@ -187,9 +188,10 @@ class LiveOrders:
         ids.remember(order.cl_ord_id, order.position, terminal_record, self._market.remembered_orders)
 
     def _stop_waiting(self, order: Order) -> None:
-        """Stop an order's wait for funds, because the order is about to be canceled or to expire.
+        """End an order's wait for funds, because the order is about to be canceled or to expire.
 
-        A parked new order has had no report yet. It is acknowledged now, so that the member gets the usual sequence.
+        A parked new order has had no report yet. It is acknowledged now, so that the member sees it accepted before it
+        ends.
         """
         credit = self._market.credit[order.participant]
         credit.parked_stops.pop(order.position, None)

@@ -193,21 +193,22 @@ class Market:
         self.connections = ConnectionTracker()
         self.quotas = Quotas()
         self.latest_released = NO_ORDER
-        """The position of the order that a sandbox's step entered last. A later step names it as `LATEST_ORDER`."""
+        """The position of the latest order that a sandbox's step has entered. `LATEST_ORDER` in a step means this."""
         self.max_open_orders = MAX_INT
         """The venue's limit on open orders. It applies to each participant that has no such limit of its own."""
         self.remembered_orders = REMEMBERED_ORDERS
         self.id_aging = IdAging(self.participants)
         self.stall_timeout_ns = MAX_INT
         self.next_deadline: UtcNs = 0
-        """A time before which no expiry, phase change or other deadline is due.
+        """A lower bound for the time of the next expiry, phase change or other deadline.
 
-        Too early a value only causes a needless check, so snapshots omit it.
+        Snapshots omit it. A restored matcher starts with 0, which only causes one needless check of the deadlines.
         """
         self.is_large = False
-        """Whether there are so many live orders that new ones share equal values to save memory (shared_values.py).
+        """Whether the partition has at least LARGE_ORDERS live orders.
 
-        That changes no output, so snapshots omit it.
+        New orders with equal attributes then share one object, to save memory (shared_values.py). That changes no
+        output, so snapshots omit the flag.
         """
         self._creation_numbers: dict[str, int] = {}
         """The index of each symbol in `instruments`, as of the last `sort_for_reporting`."""
@@ -251,7 +252,8 @@ class Market:
             case LimitSet(name=reference_data.MAX_OPEN_ORDERS):
                 self.max_open_orders = record.value
             case LimitSet(name=reference_data.RECORDS_PER_S):
-                # Start all quotas afresh. Their usage is stored as a time, which is valid only for the old rate.
+                # Start all quotas afresh. A quota stores its usage as the time that it needs to refill, and that time
+                # is wrong at the new rate.
                 self.quotas = Quotas(record.value)
             case LimitSet(name=reference_data.STALL_TIMEOUT_MS):
                 self.stall_timeout_ns = min(record.value * MILLISECOND_NS, MAX_INT)
@@ -284,7 +286,10 @@ class Market:
         return next((each for each in switches if each.covers(source.participant, source.session)), None)
 
     def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
-        """Mark the ClOrdID of a rejected request or a mass cancel as used, unless `reject` leaves it unused."""
+        """Mark the ClOrdID of a rejected request or a mass cancel as used.
+
+        Two kinds of reject mark nothing: that of a duplicate, and that of a request that the gateway did not admit.
+        """
         if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
             source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
 
@@ -293,11 +298,13 @@ class Market:
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
     def count_open_lots(self, instrument: TradedInstrument) -> None:
-        """Start or stop counting the open lots of an instrument, according to its current settings.
+        """Start or stop the running count of an instrument's open lots, according to its current settings.
 
-        Two checks need the count for every order: `max_position`, and the exemption from `min_notional` for an order
-        that closes a position in a contract. Other checks need it only occasionally, and start it with
-        `find_open_lots`.
+        The count is kept permanently only for the two checks that every order may need:
+        - `max_position`.
+        - The exemption from `min_notional` for an order that closes a position in a contract.
+
+        Other checks need the count only occasionally, and start it with `find_open_lots`.
         """
         if instrument.max_position is None and (instrument.max_price is None or instrument.min_notional is None):
             self.open_lots.pop(instrument.symbol, None)
@@ -321,8 +328,9 @@ class Market:
     def explain_unfunded(self, order: Order) -> CancelReason:
         """Return the reason for canceling a market order that its budget does not cover.
 
-        The reason is INSUFFICIENT_CREDIT if the ledger has said, since the order arrived or was triggered, that it has
-        no more funds. Otherwise only this partition's budget is known to be short.
+        The reason is INSUFFICIENT_CREDIT if the ledger has reported that the account has no more free funds. That
+        report must be from after the order arrived or was triggered. Otherwise the matcher knows only that this
+        partition's budget is short, and the reason is INSUFFICIENT_CREDIT_IN_PARTITION.
         """
         stop = self.credit[order.participant].parked_stops.get(order.position)
         since = order.position if stop is None else stop.position
@@ -376,7 +384,9 @@ class Market:
     def pop_expired_orders(self, now: UtcNs) -> list[Order]:
         """Return the GTD orders that are due at `now`, by OrderID."""
         due = self.expire_times.pop_due(now)
-        if self.day.next_end is None or now < self.day.next_end:  # otherwise they expire with the Day orders
+        # Once the trading day has ended, `LiveOrders.end_day` expires the orders with a past ExpireDate, together with
+        # the Day orders. So include them only while the day lasts.
+        if self.day.next_end is None or now < self.day.next_end:
             due |= self.pop_past_dates(now)
         return sorted(due.values(), key=_ORDER_ID)
 

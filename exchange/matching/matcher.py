@@ -98,7 +98,10 @@ VERSION = 18
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
-"""The streams, besides operator commands, whose records can move the day end, the schedule or an auction's end."""
+"""The streams whose records can change a deadline: the day end, the schedule or an auction's end.
+
+Operator commands can do so too, and are checked separately.
+"""
 
 _QUARANTINED = Reject(RejectReason.QUARANTINED)
 
@@ -188,7 +191,7 @@ class Matcher:
         return instrument is not None and (any(instrument.orders()) or positions.count_open_interest(symbol) != "0")
 
     def count_resting_orders(self) -> int:
-        """Return the number of live orders, without visiting them."""
+        """Return the number of live orders. This is cheap, because it does not iterate over them."""
         return sum(len(ids.live) for ids in self._market.participants.values())
 
     def find_violation(self) -> str | None:
@@ -250,8 +253,8 @@ class Matcher:
                 self._suspend(participant)
             publish_bands(self._market, self._tape)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-            # Emit the heartbeat even so. A replica that did not crash on this tick has already published it, and both
-            # replicas must produce the same stream.
+            # Acknowledge the clock tick although it is quarantined. A replica that did not crash on this tick has
+            # already published the heartbeat, and both replicas must produce the same stream.
             outputs.append(self._acknowledge_tick(stream_position, now))
         return outputs
 
@@ -382,7 +385,7 @@ class Matcher:
             self._suspend(participant)
         else:
             if participant in self._market.credit:
-                self._suspend(participant)  # no order may be open while the budgets are empty
+                self._suspend(participant)  # cancel its orders first, because the reset empties the budgets
             self._credit.reset(participant)
 
     def _suspend(self, participant: str) -> None:
@@ -398,7 +401,9 @@ class Matcher:
 
     def _on_participant(self, participant: Participant) -> None:
         if participant.name in self._market.credit:
-            self._phases.apply_deadlines()  # parked orders may execute now
+            # Turning the credit check off executes parked orders, so first apply any expiry or phase change that is
+            # due.
+            self._phases.apply_deadlines()
         if ended := self._credit.on_participant(participant):
             self._orders.release(participant.name, ended)
 
@@ -408,7 +413,7 @@ class Matcher:
 
     def _find_source(self, stream: str) -> OrderSource | None:
         source = self._market.find_source(stream)
-        if source is not None and source.ids is not None:  # an unknown participant may be added later
+        if source is not None and source.ids is not None:  # do not cache an unknown participant, which may be added
             self._sources[stream] = source
         return source
 

@@ -60,7 +60,7 @@ def check_max_notional(
         return None
     instrument, lots = market.instruments[attributes.symbol], attributes.quantity
     if attributes.order_type == LIMIT and attributes.side is _BUY and attributes.price:
-        likely = worst = attributes.price  # a limit buy is valued at its limit, for any book and any rules
+        likely = worst = attributes.price  # a limit buy is always valued at its limit price
     else:
         likely = worst = _find_likely_value(market, attributes, instrument)
         if market.rules.max_notional_bounds_worst_cost:
@@ -93,7 +93,9 @@ def count_excess(market: Market, order: Order) -> int:
     elif attributes.side is _BUY and (order.price or instrument.auction is None):
         cost = order.price or _find_reach(market, participant, attributes, None) or 0
     else:
-        return 0  # a sale delivers the same quantity at any price, and a buy is checked at the uncross
+        # A sale needs no second check, because it delivers the same quantity at any price. A buy without a price that
+        # joins an auction is checked at the uncross.
+        return 0
     if _is_within(limit, instrument, cost, attributes.quantity):
         return 0
     closable = _count_closable(market, participant, attributes, order, limit, precedes_waiting=True)
@@ -132,7 +134,7 @@ def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
     """Charge a participant's quota for a check that depends on all its open orders.
 
-    The charge is for every open order, although the running sums let the check read only those that have changed.
+    The charge covers every open order, although OpenLots caches its sums, so that most checks read far fewer.
     """
     records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
     market.quotas.charge(participant, Work.ORDERS, records, now)
@@ -150,7 +152,7 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
     likely = find_likely_price(attributes, instrument, best)
     if attributes.side is _BUY:
         return likely
-    if best and best > likely:  # a sell at a very low limit would trade at the bids
+    if best and best > likely:  # a sell that is priced below the best bid would trade at that bid
         likely = best
     if instrument.max_price is not None:
         return likely
@@ -164,7 +166,7 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
-    """Return the lowest price in ticks at which the rule `waiting_sale_valued_at_later_bid` values a sale.
+    """Return a lower bound in ticks for the value of a sale, under the rule `waiting_sale_valued_at_later_bid`.
 
     That is the stop price of a stop, the reference price for a sale that waits for an auction, and otherwise 0.
     """
@@ -186,7 +188,7 @@ def _find_worst_cost(
     """Return the most that one lot can cost, in ticks. Where that is not known, return the likely price."""
     instrument = market.instruments[attributes.symbol]
     if attributes.side is not _BUY and instrument.max_price is None:
-        return likely  # a sale delivers the same quantity at any price
+        return likely  # a sale delivers the same quantity at any price, so a worse price costs no more
     kept_bound = 0 if replaced is None else replaced.market_bound
     price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
     if attributes.order_type == MARKET and _is_for_continuous_trading(attributes, instrument) and replaced is None:
@@ -218,9 +220,9 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
         if instrument.volatility_auction_s and not instrument.band.lowest <= level.price <= instrument.band.highest:
-            # The order may start a volatility auction, where only its price bound limits its price. A buy without a
-            # bound is checked again at the uncross, so for now only its trades within the band count. A collateralized
-            # contract has no such second check, so there the order may reach any price.
+            # This level is outside the band, so the order may start a volatility auction, and trade there at any price
+            # up to its price bound. A buy without a bound is checked again at the uncross, so count it only up to the
+            # top of the band now. A collateralized contract has no such second check, so there assume any price.
             return bound or (instrument.band.highest if instrument.max_price is None else None)
         if number == MAX_LEVELS:
             return bound or (opposite.worst() if instrument.max_price is None else None)
@@ -229,7 +231,10 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
 
 
 def _passes_own_orders(market: Market, participant: str, attributes: OrderAttributes) -> bool:
-    """Return whether an order cancels its participant's resting orders in its way, and so can reach worse prices."""
+    """Return whether self-trade prevention lets an order reach worse prices than the book suggests.
+
+    With CANCEL_OLDEST, the order cancels its participant's own resting orders instead of trading with them.
+    """
     prevention = find_prevention(participant, attributes, market.self_trade_modes)
     return prevention is not None and prevention.mode is SelfTradeMode.CANCEL_OLDEST
 
@@ -252,8 +257,8 @@ def _count_closable(
     closable = (-position if is_buy else position) // instrument.lot_quantity
     if closable <= 0:
         return 0
-    # An order that is within the limit without the exemption claims nothing. To test that quickly, convert the limit to
-    # ticks times lots.
+    # Another order claims part of the position only if its own worst cost exceeds `max_notional`. Convert that limit to
+    # ticks times lots once, so that each order is quick to test.
     most = to_exact(*limit) // instrument.tick_value
 
     def measure_claim(other: Order) -> Pair | None:
@@ -270,7 +275,7 @@ def _count_closable(
 def _count_opening(attributes: OrderAttributes, order: Order | None, closable: int) -> int:
     """Return how many lots of an order open a position, if `closable` lots of an existing position are left.
 
-    While some of the position is left, the order's earlier fills have closed it too, so they do not count as opening.
+    If some of the position is left, the order's earlier fills only reduced it. They therefore do not count as opening.
     """
     if closable <= 0:
         return attributes.quantity

@@ -17,7 +17,8 @@ _BUY = Side.BUY  # looking up an enum member is slow
 class _Tally:
     """The cached result of `OwnOrders.add_up` for one measure: its two sums, and each order's share of them.
 
-    An order that changes is only marked. It is measured at the next query, when the change is complete.
+    An order that changes is taken out of the sums and noted in `changed`. The next `add_up` measures it again, because
+    only then is the change sure to be complete.
     """
 
     __slots__ = ("changed", "first", "second", "shares", "terms")
@@ -41,7 +42,7 @@ class _Tally:
 
 
 class OwnOrders:
-    """One participant's open buys, or its open sells. `lots` is their sum."""
+    """One participant's open buys, or its open sells. `lots` is their total open quantity."""
 
     __slots__ = ("by_order", "lots", "tallies")
 
@@ -83,7 +84,7 @@ class OpenLots:
             self.set(order, order.leaves)
 
     def set(self, order: Order, lots: int) -> None:
-        """Set the open lots of an order, and mark it to be measured again.
+        """Set the open lots of an order, and invalidate its share of the cached sums.
 
         Call this after any change of the order that could affect a result of `OwnOrders.add_up`.
         """

@@ -30,7 +30,7 @@ from exchange.records.trading.order_entry import (
 )
 
 MAX_RUN_LENGTH = 512
-"""The maximum number of prices in a ladder run before it is split. Bounds the cost of an insertion."""
+"""The most prices in one of a PriceLadder's sorted lists. A longer list is split, to keep insertions fast."""
 
 BELOW_ALL_PRICES, ABOVE_ALL_PRICES = 0, MAX_INT + 1
 """Limit prices, in ticks, that match nothing: the first for a buy, and the second for a sell."""
@@ -113,7 +113,7 @@ class Order:
         return self.attributes.options is not None and self.attributes.options.is_scripted
 
     def set_overrides(self, overrides: bytes, status: OrdStatus | None) -> None:
-        """Set the options with which a sandbox changes the order's reports."""
+        """Store a sandbox's overrides for the fields and the OrdStatus(39) of the order's reports."""
         options = structs.replace(self.attributes.options or OrderOptions(), overrides=overrides, status=status)
         self.attributes = structs.replace(self.attributes, options=None if options == OrderOptions() else options)
 
@@ -134,7 +134,8 @@ class Order:
 MakerFill = tuple[Order, int, int, int, int]
 """One fill of a resting order: (maker, price, lots, the maker's leaves after it, the maker's notional after it).
 
-Reports take their quantities from this tuple, because the maker's Order has only the state after the whole match.
+Reports take their quantities from this tuple. They are written after the whole match, when the maker's Order shows only
+its final state.
 """
 
 
@@ -213,7 +214,7 @@ class PriceLadder:  # noqa: PLW1641 (it is mutable, so it has no hash)
 
     def find_at_most(self, value: int) -> int | None:
         """Return the highest value that does not exceed `value`, or None."""
-        for index in range(self._run_of(value), -1, -1):  # at most two runs
+        for index in range(self._run_of(value), -1, -1):  # the answer is in the value's own run or the one before
             if count := bisect_left(self.runs[index], value + 1):
                 return self.runs[index][count - 1]
         return None
@@ -238,7 +239,7 @@ class BookSide:
         self._levels: dict[int, BookLevel] = {}
         self._ladder = PriceLadder()
         self.icebergs: set[Order] = set()
-        """The resting icebergs, which `show` adds. Iterating over this set is not deterministic."""
+        """The resting icebergs, which `show` adds. No output may depend on the iteration order of this set."""
         self.is_changed = False
         """Set by `add`, `remove` and `reduce`, so that an auction can tell when its indicative price is outdated."""
 
@@ -354,7 +355,7 @@ class BookSide:
                         maker.leaves = lots - quantity
                         maker.notional += price * quantity
                         fills.append((maker, price, quantity, maker.leaves, maker.notional))
-                    level.next = maker  # unlinks the filled orders ahead of it
+                    level.next = maker  # make `maker` the first order, which unlinks the filled ones before it
                     maker.prev = level
                     level.lots -= wanted
                     return fills
@@ -481,7 +482,7 @@ class WaitingOrders:
         """At-the-close orders before the closing auction."""
         self.scripted = OrderQueue(1)
         self.parked = OrderQueue(1)
-        """New orders that wait for funds. They are live only so that every kind of cancel finds them."""
+        """New orders that wait for funds. They are not accepted yet, but count as live so that cancels find them."""
         self.parked_stops = OrderQueue(1)
         """Triggered stops that wait for funds. They keep their reservations."""
         self.queues = (

@@ -129,9 +129,10 @@ class OrderLimits:
         return None if reason is None else Reject(reason)
 
     def _is_counted_again(self, attributes: OrderAttributes) -> bool:
-        """Return whether `max_open_orders` applies to an order after its wait for funds.
+        """Return whether to check `max_open_orders` again for an order that has waited for funds.
 
-        A market order may have been exempt when it arrived, but stays open if an auction has begun since.
+        A market order in continuous trading is exempt from that limit, because it never rests. But if an auction has
+        begun during its wait, it will rest, so it must be checked again.
         """
         return attributes.order_type == MARKET and self._market.rules.counts_market_order_after_wait
 
@@ -148,8 +149,8 @@ class OrderLimits:
     def _may_be_small(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> bool:
         """Return whether a request is exempt from `min_notional`.
 
-        A replace that reduces an order is not exempt as such. A member could otherwise enter a valid order, and then
-        reduce it to any size.
+        Reducing an order is not enough to be exempt. A member could otherwise enter a valid order, and then reduce it
+        to any size.
         """
         if replaced is None:
             return self._closes_position(participant, attributes, attributes.quantity)
@@ -161,7 +162,7 @@ class OrderLimits:
         return self._closes_position(participant, attributes, attributes.quantity - old.quantity)
 
     def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
-        """Return whether a request makes the open orders on its side add up to exactly the position that they close.
+        """Return whether the participant's open orders on one side, with `added_lots`, exactly close its position.
 
         In a collateralized contract, such a request is exempt from `min_notional`. The holder of a small position could
         otherwise never close it.

@@ -124,7 +124,8 @@ def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -
     options = attributes.options
     if phase is _CONTINUOUS or options is None:
         return None
-    # An auction has no aggressor, so a post-only order may cross the book. The uncross leaves the book uncrossed.
+    # An auction rejects MinQty, because no order trades on entry. It accepts a post-only order, even one that crosses
+    # the book, because an uncross has no aggressor. Only the rules of old logs reject that order.
     if options.min_qty or (options.post_only and not instrument.rules.auction_accepts_post_only):
         return RejectReason.WRONG_PHASE
     return None
@@ -133,15 +134,19 @@ def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -
 def check_min_qty(
     attributes: OrderAttributes, named: OrderOptions, instrument: TradedInstrument, is_replace: bool
 ) -> Reject | None:
-    """Return a reject if an order may not have its MinQty(110), otherwise None. See `validate_options` for `named`."""
+    """Return a reject if an order's MinQty(110) is not allowed, otherwise None.
+
+    `named` holds only the options that the request itself states.
+    """
     min_qty = (attributes.options or NO_OPTIONS).min_qty
     if not min_qty:
         return None
     _, _, lot_mantissa, lot_decimals = instrument.units
     field = f"MinQty(110)={decimal_text(min_qty * lot_mantissa, lot_decimals).decode()}"
-    # An order with MinQty must not rest. Smaller orders could not trade with it, so the book could become crossed.
+    # Reject MinQty on an order that can rest. Smaller orders could not trade with it, so they would cross the book.
     can_rest = attributes.order_type not in (MARKET, STOP) and attributes.time_in_force in RESTING
-    has_entered = is_replace and attributes.order_type not in STOP_TYPES  # a minimum applies only on entry
+    # MinQty applies only when an order enters the book. A replaced order is past that point, unless it is a stop.
+    has_entered = is_replace and attributes.order_type not in STOP_TYPES
     if can_rest or has_entered or attributes.time_in_force in _AUCTION_ONLY:
         return Reject(RejectReason.UNSUPPORTED_TERM, f"{field} on an order that can rest; omit it or send an IOC order")
     if named.min_qty > attributes.quantity:
@@ -168,7 +173,8 @@ def validate_options(attributes: OrderAttributes, named: OrderOptions, now: UtcN
         return RejectReason.INVALID_EXPIRY
     if order_type in STOP_TYPES and not options.stop_price:
         return RejectReason.INVALID_STOP_PRICE
-    # Test `named`, because a triggered stop is a market or limit order that still has its stop price.
+    # Reject only a stop price that this request states. A triggered stop has become a market or limit order, but still
+    # has its stop price in `options`, and must remain replaceable.
     if order_type not in STOP_TYPES and named.stop_price:
         return RejectReason.INVALID_STOP_PRICE
     if options.max_floor and (order_type in (MARKET, STOP) or time_in_force in IMMEDIATE):
@@ -207,7 +213,8 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
     if reason is None and options.post_only and price is not None:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
-        # Ignore the orders through the band. A post-only order cancels them instead of trading with them.
+        # Ignore the opposite orders that are priced through the band: bids above it, or offers below it. A post-only
+        # order would cancel them, and not trade with them.
         if instrument.volatility_auction_s:
             best = opposite.best_from(instrument.band.lowest if sign == 1 else instrument.band.highest)
         return RejectReason.POST_ONLY_WOULD_TRADE if best is not None and sign * best <= sign * price else None
@@ -218,15 +225,15 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     """Return a reject if the value of the order's total quantity or peak is below the minimum, otherwise None."""
     if instrument.min_notional is None:
         return None
-    # Use the best opposite price only if the order can trade at once. In an auction, a single order at an extreme price
-    # could otherwise make all others fall below the minimum.
+    # Value the order at the best opposite price only if it can trade at once. In an auction, a single offer at a tiny
+    # price could otherwise put the value of every buy below the minimum.
     waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
     best = None
     if instrument.phase is _CONTINUOUS and not waits:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
     price = find_likely_price(attributes, instrument, best)
-    if best is not None and attributes.side is _BUY:  # a buy at a very high limit would trade at the offers
+    if best is not None and attributes.side is _BUY:  # a buy above the best offer would trade at that offer
         price = min(price, best)
     peak = find_peak(attributes)
     value = find_value(instrument, price, peak)

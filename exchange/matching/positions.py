@@ -31,7 +31,7 @@ class PositionsSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=T
 
 
 class Positions:
-    """The positions that a matcher knows. The Executor adds each fill to `net` itself, to save a call."""
+    """The participants' net positions. For speed, the Executor adds each fill directly to `net`, without `add`."""
 
     def __init__(self) -> None:
         self.since: int | None = None
@@ -120,7 +120,10 @@ def _unpack(tables: Mapping[str, Mapping[str, Amount]]) -> dict[str, dict[str, i
 def check_max_position(
     instrument: TradedInstrument, attributes: OrderAttributes, position: int, lots: int
 ) -> Reject | None:
-    """Return a reject if filling `lots` on the order's side would take an exact `position` beyond the limit."""
+    """Return a reject if the participant would exceed `max_position` once `lots` on the order's side are filled.
+
+    `position` is the participant's current net position, as an exact quantity.
+    """
     assert instrument.max_position is not None
     is_buy = attributes.side is Side.BUY
     reach = lots * instrument.lot_quantity + (position if is_buy else -position)

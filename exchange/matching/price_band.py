@@ -13,7 +13,7 @@ The less the reference price can be trusted, the wider the band must be. The ban
 - It is **ordinary** while trades keep the reference price current. It has the width `price_band`, and each trade moves
   it.
 - It is **wide** when the market may have moved without a trade: in an auction, and until the first trade after a
-  listing, a halt or a new `reference_price`. It lets a normal price gap pass, but still stops a mistyped price.
+  listing, a halt or a new `reference_price`. It allows a normal jump in price, but still stops a mistyped price.
 - It is **held** while an order and the stops that it triggers execute, if the instrument has volatility auctions. In
   such an instrument, the band limits trades instead of rejecting orders. If each of those trades moved the band, a
   cascade of small steps could go any distance without an auction. So the band stays put until the last stop has
@@ -78,7 +78,10 @@ class ReferencePrice:
         It is None until the first trade after the instrument was listed, or after its units or assets changed.
         """
         self.start = 0
-        """The log position from which trades count for `last_trade_price`. A bust cannot restore an earlier price."""
+        """The log position from which trades count for `last_trade_price`.
+
+        After a bust, the price falls back to an earlier trade, but never to one before this position.
+        """
         self.operator_price: int | None = None
         """The price that the operator has set as the instrument's `reference_price`, in ticks."""
         self.confirmation = Confirmation.NOT_NEEDED
@@ -99,7 +102,7 @@ class ReferencePrice:
         self.operator_price = price
 
     def confirm(self, position: int) -> None:
-        """Note that the trade at a position has confirmed the operator's price."""
+        """Note that the trade at the log `position` has confirmed the operator's price."""
         self.confirmation, self.confirmed_at = Confirmation.RECEIVED, position
 
     def restate_last_trade(self, position: int, price: int | None) -> None:
@@ -113,7 +116,7 @@ class ReferencePrice:
             self.confirmation = AWAITED
 
     def clear(self, position: int) -> None:
-        """Forget the operator's price, and the trades before a position."""
+        """Forget the operator's price, and the trades before the log `position`."""
         self.last_trade_price, self.start = None, position
         self.operator_price, self.confirmation = None, Confirmation.NOT_NEEDED
 
@@ -155,13 +158,16 @@ class PriceBand:
         """Whether the band limits trade prices instead of rejecting orders. That is so with volatility auctions."""
         self.is_in_auction = False
         self.center: int | None = None
-        """The trade price that the ordinary band follows. None while the band must stay wide until a trade."""
+        """The trade price on which the ordinary band is centered. None keeps the band wide until the next trade."""
         self.start = 0
         """The log position from which trades count for `center`. `widen` sets it."""
         self.state = WIDE
         self.lowest, self.highest = ANY_PRICE
         self.published: PublishedBand = None, None
-        """The band and the auction end as last published. Snapshots omit them; public_bands.py explains why."""
+        """The band and the auction's end time as last published.
+
+        Snapshots omit them, because between inputs they equal the current values (public_bands.py).
+        """
         self.must_republish = False
         self.changed_symbols: dict[str, None] = {}
         """The set to which the band adds its symbol when it may have changed.
@@ -190,7 +196,8 @@ class PriceBand:
         if reference is None or self.width_bps is None or not self.rules.has_wide_band:
             return ANY_PRICE
         lowest, highest = find_limits(reference, self.width_bps, WIDE_BAND_FACTOR)
-        # Without this minimum, a band of 25 % or more would let an offer at one tick pass.
+        # Keep the lower limit well above zero. With a `price_band` of 25 % or more, the wide band would reach 100 %
+        # below the reference price, and accept an offer at one tick.
         ordinary_lowest, _ = find_limits(reference, self.width_bps)
         return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
 
@@ -205,7 +212,8 @@ class PriceBand:
         assert operator_price is not None
         if self.width_bps is None or maker.position > self.start:
             return self.is_in_wide_limits(maker.price)
-        # The resting order may have been priced before the news, so it must be within the ordinary distance.
+        # The resting order was entered before the band became wide, so it may be a forgotten order at an outdated
+        # price. It confirms the operator's price only if it is within the ordinary band's width of that price.
         lowest, highest = find_limits(operator_price, self.width_bps)
         return lowest <= maker.price <= highest
 
@@ -218,7 +226,11 @@ class PriceBand:
             self.update()
 
     def follow_trade(self, price: int) -> None:
-        """Move the band to a trade in continuous trading, or hold it until the stops have executed."""
+        """Center the band on a trade in continuous trading.
+
+        With volatility auctions, the band is held instead: its limits move only after the triggered stops have
+        executed.
+        """
         if self.width_bps is None or self._reference.confirmation is AWAITED:
             return
         self.center = price
@@ -227,7 +239,8 @@ class PriceBand:
             self.changed_symbols[self._symbol] = None
             return
         self.lowest, self.highest = find_limits(price, self.width_bps)
-        # Readers of the tape move an ordinary band with each trade themselves, but must be told that it is ordinary.
+        # Publish the band only when it changes from wide to ordinary. From then on, readers of the tape move it with
+        # each trade themselves.
         if self.state is WIDE:
             self.state = ORDINARY
             self.changed_symbols[self._symbol] = None
@@ -248,12 +261,12 @@ class PriceBand:
         self.republish()
 
     def widen(self, position: int) -> None:
-        """Make the band wide until there is a trade at or after a position."""
+        """Make the band wide until there is a trade at or after the log `position`."""
         self.center, self.start = None, position
         self.update()
 
     def update(self) -> None:
-        """Compute the state and the limits from the reference price and the phase. This releases a held band."""
+        """Compute the state and the limits from the reference price and the phase. A held band moves again."""
         self.changed_symbols[self._symbol] = None
         if self.center is None or self.width_bps is None or (self.is_in_auction and self.rules.has_wide_band):
             self.state = WIDE

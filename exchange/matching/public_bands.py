@@ -19,7 +19,8 @@ def publish_bands(market: Market, tape: TapeWriter) -> None:
 
     An ordinary band that has only followed a trade needs no record, because readers derive that move from the trade.
     """
-    # Sort, because the order of insertion can differ in a replica that has restored a snapshot.
+    # Sort the symbols, so that all replicas write the same output. A replica that has restored a snapshot may have
+    # added them in another order.
     for symbol in sorted(market.changed_bands):
         instrument = market.instruments[symbol]
         band, current = instrument.band, describe_band(market, instrument)
@@ -57,7 +58,7 @@ def _find_auction_end(market: Market, instrument: TradedInstrument) -> AuctionEn
     if auction is None or auction.end is None:
         return None
     # A scheduled transition or the contract's closing time can end the auction before its time limit. Publish the
-    # earliest of the three, so that members are not too late.
+    # earliest of these three times, so that members do not count on time that they do not have.
     transition = MAX_INT if market.schedule is None else market.schedule.period.end
     time = min(auction.end, transition, instrument.terms.closes_at or MAX_INT)
     return AuctionEnd(time, is_extended=auction.is_extended)

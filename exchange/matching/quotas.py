@@ -37,8 +37,8 @@ VISITS_PER_RECORD = 20
 _BURSTS_NS = {work: 4 * SECOND_NS if work is Work.ORDERS else SECOND_NS // 4 for work in Work}
 """The burst size of each quota, as the nanoseconds of unused quota that can be saved up.
 
-The burst for orders can be large, because the gateway spreads orders over time. The others are small, because a few
-requests can cause all that work at once.
+The burst for orders can be large, because the gateway spreads orders over time. The other bursts are small, because a
+few requests can use up a whole burst at once, and stall the matcher meanwhile.
 """
 
 
@@ -61,13 +61,13 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """Each participant's usage of its quotas, indexed by Work."""
 
     def admit(self, participant: str, work: Work, records: int, now: UtcNs) -> Reject | None:
-        """Charge for `records` and return None or, if nothing is left of the quota, return the reject."""
+        """Charge a quota for `records`, and return None. If the quota is already used up, return a reject instead."""
         if not self.records_per_s:
             return None
         if participant not in self.usage:
             self.usage[participant] = [Usage(0, now) for _ in Work]
         usage = self.usage[participant][work]
-        if now != usage.time:  # the records of one block share their time
+        if now != usage.time:  # refill only if time has moved; all records of a block have the same time
             if now > usage.time:
                 debt = usage.debt - (now - usage.time)
                 usage.debt = debt if debt > 0 else 0  # faster than `max`, and this runs for every order

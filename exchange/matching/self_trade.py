@@ -19,7 +19,10 @@ FILL_OR_KILL_LEVELS = 1_000
 """The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
 
 FILL_OR_KILL_ORDERS = 10_000
-"""The most resting orders that are searched for self-trades before a FOK or MinQty order or a volatility auction."""
+"""The most resting orders that one search for self-trades visits.
+
+The search is made before a FOK or MinQty order executes, and before an order starts a volatility auction.
+"""
 
 
 class Prevention(msgspec.Struct, frozen=True, gc=False):
@@ -57,9 +60,10 @@ def find_prevention(
 def list_own_orders(
     taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
-    """Return the orders of its own self-trade group that `taker` could reach in an uncross.
+    """Return the resting orders of the self-trade group of `taker` that it could reach in an uncross.
 
-    Each order is paired with the lots ahead of it that are outside the group. Also return the number of orders visited.
+    Each is paired with the lots that are queued ahead of it and are outside the group. Also return the number of orders
+    visited.
     """
     own, ahead, visits = [], 0, 0
     for maker in islice(opposite.orders(), max_visits):
@@ -86,8 +90,8 @@ def search_minimum(
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
         if not opposite.is_within(level.price, limit):
             break
-        # An iceberg's refill goes to the back of the level, behind any order of the taker's own group. So hidden
-        # quantity counts only if the taker gets through the whole level.
+        # Count the icebergs' hidden lots only after the whole level. A refill goes to the back of the level, so an
+        # order of the taker's own group could stop the taker before it reaches those lots.
         hidden, maker = 0, level.next
         while maker is not level:
             if visits == max_visits:

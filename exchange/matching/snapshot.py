@@ -210,7 +210,8 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)
     market.changed_bands.clear()
-    market.funds.changed.clear()  # restoring the orders has marked all their budgets as changed
+    # Restoring the orders has marked all their budgets as changed. Replace those marks with the saved ones.
+    market.funds.changed.clear()
     market.funds.changed.update(dict.fromkeys(state.changed_budgets))
 
 

@@ -172,7 +172,7 @@ class TapeWriter:
         self.activity.orders[order.attributes.symbol] += 1
 
     def write_trade(self, fill: MakerFill, taker: Order, units: Units, fees: Fees, is_auction: bool = False) -> bytes:
-        """Write a Trade, which takes one ordinal for each side. Both orders must already include the fill."""
+        """Write a Trade. It counts as two reports, one for each side. Both orders must already include the fill."""
         maker, price, lots, leaves, notional = fill
         maker_fee, taker_fee = fees
         self._trades += 1
@@ -322,8 +322,8 @@ class TapeWriter:
     def end_entry(self, order: Order) -> None:
         """End the tape event of an incoming order that stays live, and state what the order displays.
 
-        If the last record is about this order, it is encoded again with that information. An additional record would be
-        extra work for every reader of the tape.
+        If the last record written is about this order, add that information to it and encode it again. A separate
+        record would be extra work for every reader of the tape.
         """
         last, display = self._last, _find_display(order)
         if isinstance(last, OrderChange) and last.order_position == order.position:
@@ -334,7 +334,7 @@ class TapeWriter:
             self.write_displayed(order)
 
     def write_displayed(self, order: Order) -> None:
-        """Write an OrderDisplayed for an order in the book. It takes no ordinal."""
+        """Write an OrderDisplayed for an order in the book. It does not count as a report, so it takes no ordinal."""
         symbol, side = order.attributes.symbol, order.attributes.side
         self._append(OrderDisplayed(*self._header(), order.position, symbol, side, order.price, order.displayed), 0)
 
@@ -464,7 +464,7 @@ class TapeWriter:
         self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
 
     def write_indicated(self, symbol: str, outcome: AuctionPrice | None) -> None:
-        """Write an AuctionIndicated. It takes no ordinal."""
+        """Write an AuctionIndicated. It does not count as a report, so it takes no ordinal."""
         price, volume, surplus = outcome or (None, 0, 0)
         side = None
         if surplus:
@@ -522,19 +522,19 @@ class TapeWriter:
         self._append(InputRejected(*self._header(), stream, detail))
 
     def write_budget_report(self, report: BudgetReport) -> None:
-        """Write a BudgetReported. It takes no ordinal."""
+        """Write a BudgetReported. It does not count as a report, so it takes no ordinal."""
         self._append(BudgetReported(*self._header(), report), 0)
 
     def write_terms(self, instrument: TradedInstrument) -> None:
-        """Write a TermsSet. It takes no ordinal."""
+        """Write a TermsSet. It does not count as a report, so it takes no ordinal."""
         self._append(TermsSet(*self._header(), instrument.symbol, instrument.terms), 0)
 
     def write_band(self, symbol: str, band: Band | None, auction_end: AuctionEnd | None) -> None:
-        """Write a BandSet. It takes no ordinal."""
+        """Write a BandSet. It does not count as a report, so it takes no ordinal."""
         self._append(BandSet(*self._header(), symbol, band, auction_end), 0)
 
     def write_open_interest(self, instrument: TradedInstrument) -> None:
-        """Write an OpenInterestCounted. It takes no ordinal."""
+        """Write an OpenInterestCounted. It does not count as a report, so it takes no ordinal."""
         self._append(OpenInterestCounted(*self._header(), instrument.symbol, instrument.open_interest), 0)
 
     def write_settled(self, symbol: str, price: tuple[int, int]) -> None:
@@ -555,7 +555,8 @@ class TapeWriter:
         self._append(record)
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
-        # Avoid `encode`. Its bytes have up to 50% spare capacity, which would waste memory in the ClOrdID history.
+        # Encode into a buffer and copy it, instead of calling `encode`. The result of `encode` has up to 50% spare
+        # capacity, which would waste memory in each payload that the ClOrdID history keeps.
         _encode_into(record, self._buffer)
         payload = b"" + self._buffer  # faster than calling `bytes`
         self._outputs.append((self._destination, payload))

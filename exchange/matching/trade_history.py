@@ -94,12 +94,14 @@ class TradeHistory:
 
     def _on_drop(self, page: TradePage) -> None:
         last_prices: dict[str, TradePrice] = {}
-        for symbol, payload in page.newest_first():  # this is on the order path, so it decodes as little as it can
+        # Keep each symbol's last price from the page that leaves the window. Orders wait while this runs, so go from
+        # the newest trade backwards, and decode only until a symbol has its price.
+        for symbol, payload in page.newest_first():
             if symbol not in last_prices and (price := self._read_price(payload)):
                 last_prices[symbol] = price
         self._final_prices |= last_prices
-        # An amendment has the latest totals of its two orders, which `find_last_report` may need for any earlier trade.
-        # So it is kept until all the trades before it have left the window.
+        # Drop only the amendments that are older than this page's last trade. An amendment has the latest totals of its
+        # two orders, and `find_last_report` needs those while any earlier trade is still in the window.
         amendments, (last_cause, _) = self._amendments, _read_key(page.entries[-1])
         for old in list(takewhile(lambda key: amendments[key].cause < last_cause, amendments)):
             del amendments[old]

@@ -38,7 +38,10 @@ def is_barred(market: Market, instrument: TradedInstrument, order: Order, now: U
 
 
 def may_start_auction(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
-    """Return whether an order's participant is not barred, and the order would not expire in an auction."""
+    """Return whether an order may start a volatility auction.
+
+    Its participant must not be barred, and the order must not expire before the uncross.
+    """
     return not is_barred(market, instrument, order, now) and _outlasts_auction(market, instrument, order, now)
 
 
@@ -46,8 +49,8 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
     """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
     end = _find_end(instrument, tape.now)
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
-    # If the resting order is through the band, blame that order. It makes even a normally priced order start an
-    # auction.
+    # Record which order is to blame for the auction. Normally that is the incoming order. But blame the resting order
+    # if it is priced through the band, because then even a normally priced order starts an auction.
     cause = maker if instrument.band.is_crossed_by(maker) else order
     instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
     assert instrument.auction is not None
@@ -64,7 +67,8 @@ def extend_auction(market: Market, instrument: TradedInstrument, next_phase: Tra
     auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
     if auction.is_extended or end <= tape.now:
         return False
-    # An auction keeps its phase, which decides what happens to at-the-opening and at-the-close orders.
+    # Extend an auction in its own phase, such as the opening auction, because the phase decides what happens to
+    # at-the-opening and at-the-close orders. If no auction is in progress, start a volatility auction.
     instrument.enter_phase(instrument.phase if instrument.phase.is_auction else TradingPhase.VOLATILITY_AUCTION, end)
     instrument.auction = Auction(end, starter=auction.starter, next_phase=next_phase)
     market.add_deadline(end)
@@ -82,15 +86,15 @@ def restart_extensions(market: Market, now: UtcNs) -> None:
 
 
 def _find_extension_end(market: Market, instrument: TradedInstrument, now: UtcNs) -> UtcNs:
-    # End the extension two clock ticks before the day end or the closing time. If one tick found both due, it would
-    # expire the orders or close the contract first, and they would miss the uncross.
+    # End the extension at least two clock ticks before the day end and the contract's closing time. If the same tick
+    # ended both the auction and the day, the orders would expire first, and miss the uncross.
     margin_ns = 2 * market.connections.tick_interval_ms * MILLISECOND_NS
     deadlines = market.day.next_end, instrument.terms.closes_at
     return min([_find_end(instrument, now), *(it - margin_ns for it in deadlines if it is not None)])
 
 
 def note_replace(auction: Auction, order: Order) -> None:
-    """Note if the order that caused the current auction is replaced. For a bar, that counts as withdrawing it."""
+    """Note if a replace changes the order that caused the auction. `update_bars` treats that as a withdrawal."""
     if auction.starter and auction.starter.position == order.position:
         auction.starter.was_replaced = True
 
@@ -99,18 +103,20 @@ def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: b
     """Update the barred participants after the trades of an uncross.
 
     `has_two_parties` says whether any trade was between different participants. If so, all bars are lifted. If not, the
-    participant that caused the auction is barred, provided that it withdrew its order or met its own.
+    auction was pointless. The participant that caused it is then barred if it withdrew its order, or if the order on
+    the other side was also its own.
     """
     if has_two_parties:
         instrument.barred.clear()
     elif instrument.auction is not None and (starter := instrument.auction.starter) is not None:
         is_live = starter.position in market.participants[starter.participant].live_positions
-        if starter.met_own_order or starter.was_replaced or not is_live:  # otherwise the other side withdrew
+        # If none of these holds, the participant is not to blame: the other side must have withdrawn.
+        if starter.met_own_order or starter.was_replaced or not is_live:
             instrument.barred[starter.participant] = starter.date
 
 
 def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
-    """Return whether an order would expire only after the end of a volatility auction that starts now."""
+    """Return whether an order would stay live until the uncross of a volatility auction that starts now."""
     options, end = order.attributes.options, _find_end(instrument, now)
     if instrument.terms.forbids_trading(end):  # the closing time cancels every order, without an uncross
         return False

@@ -52,7 +52,7 @@ _ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubcla
 }
 """The order events that are copied whenever their order is in scope.
 
-Cancels and rejects are not among them, because some of their reasons exclude a drop copy.
+Cancels and rejects are not among them, because whether they are copied also depends on their reason.
 """
 _TAKEN_OVER = CancelReason.TAKEN_OVER
 
@@ -175,7 +175,10 @@ class ScopeHistory:
         return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
     def has_settlement(self, record: UserStreamPayload, stream: str) -> TypeGuard[ContractSettled]:
-        """Whether a record is a ContractSettled to copy: the scope at its time covered any part of the user stream."""
+        """Whether a record is a ContractSettled that gets a drop copy.
+
+        It does if, at the record's time, the scope included anything of the participant that owns `stream`.
+        """
         return isinstance(record, ContractSettled) and self.at(record.transact_time).reads(stream)
 
     def reads(self, stream: str) -> bool:

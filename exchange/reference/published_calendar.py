@@ -17,7 +17,7 @@ _EPOCH = date(1970, 1, 1)
 
 
 class PublishedCalendar(msgspec.Struct, frozen=True):
-    """A TradingCalendar whose days are dates. Times are in nanoseconds UTC."""
+    """Wraps a TradingCalendar, to use `date` objects instead of day numbers. Times are in nanoseconds UTC."""
 
     days: TradingCalendar
 
@@ -31,7 +31,10 @@ class PublishedCalendar(msgspec.Struct, frozen=True):
 
 
 def read_calendar(history: History) -> PublishedCalendar:
-    """Read the venue's calendar from its oldest symbol partition, because newer ones lack the earlier changes."""
+    """Read the venue's calendar from its oldest symbol partition.
+
+    A partition that was added later lacks the calendar changes from before it existed.
+    """
     by_start: dict[UtcNs, TradingCalendar] = {}
     for partition in PartitionKind.SYMBOL.select(history.partitions):
         calendar = TradingCalendar()

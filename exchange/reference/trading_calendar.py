@@ -15,7 +15,7 @@ from exchange.records.trading.reference_data import CalendarSet
 from exchange.runtime.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
 
 _FIRST_WEEKDAY = 3
-"""1970-01-01 was a Thursday."""
+"""The weekday of day 0, with Monday as 0: 1970-01-01 was a Thursday."""
 
 
 def to_date_number(day: int) -> int:
@@ -79,7 +79,7 @@ class TradingCalendar(msgspec.Struct):
     """The times at which the rule changes: `rules[i + 1]` applies from `changes[i]` on."""
 
     def follows(self, record: CalendarSet) -> bool:
-        """Return whether the latest rule has a record's day end and time zone."""
+        """Return whether the latest rule already has the day end and the time zone that `record` sets."""
         return self.rules[-1]._replace(carried=None) == DayRule(record.calendar.day_end_s, record.zone)
 
     def apply(self, record: CalendarSet, now: UtcNs) -> None:
@@ -110,7 +110,9 @@ class TradingCalendar(msgspec.Struct):
         return self._find_end(day - 1), self._find_end(day)
 
     def _find_end(self, day: int) -> UtcNs:
-        low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS  # the day ends in this range, whatever the zone and the time
+        # Binary-search for the first time that belongs to a later day. This range contains it for any time zone and any
+        # time of the day end.
+        low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS
         return low + bisect_right(range(low, high), day, key=self.find_day)
 
 
@@ -125,8 +127,8 @@ class ScheduledPhase(NamedTuple):
 def find_period(schedule: Schedule, time: UtcNs) -> ScheduledPhase:
     """Return the scheduled phase that contains a time. If several transitions coincide, the last one applies."""
     today = time // SECOND_NS // DAY_S
-    # Start from a trading day whose transitions have all passed. A time zone is less than a day off UTC, so that is
-    # true of the day before yesterday, and of any earlier day.
+    # Walk forward from a trading day whose transitions have all passed. That is true of the day before yesterday and of
+    # any earlier day, because a time zone is less than a day off UTC.
     first_day = next(_find_trading_days(schedule, today - 2, -1))
     phase, start = TradingPhase.CLOSED, 0
     for day in _find_trading_days(schedule, first_day, 1):

@@ -47,7 +47,7 @@ SUBMITTER_ROLES = ("treasury", "administrator")
 
 
 class VenueState:
-    """The entities that `records` define, of a whole venue or of one partition.
+    """The entities of a whole venue or of one partition, such as instruments and sessions, built from `records`.
 
     The dictionaries hold the latest record of each entity, by its name and in creation order.
     """
@@ -60,7 +60,10 @@ class VenueState:
         self.announced: dict[str, ResultAnnounced] = {}
         """The announced results that have not been paid yet. If a payment is held, its record is a PaymentHeld."""
         self.payment_delays: dict[str, int] = {}
-        """By contract, the seconds from its latest announcement to the payment. Empty before `has_payment_controls`."""
+        """By contract, the delay in seconds from its latest announcement to the payment.
+
+        It is empty until the rule `has_payment_controls` applies.
+        """
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""
         self.last_settings: dict[str, Instrument] = {}
@@ -84,7 +87,7 @@ class VenueState:
         self.disabled: dict[str, SessionDisabled] = {}
         """The sessions that are disabled now."""
         self.removed: dict[str, SessionRemoved] = {}
-        """The last removal of each CompID, which may have been added again since."""
+        """The record that last removed each CompID's session. The CompID may have been added again since."""
         self.tokens: dict[str, TokenSet] = {}
         self.limits: dict[str, LimitSet] = {}
         self.calendar = DEFAULT_CALENDAR
@@ -97,13 +100,16 @@ class VenueState:
         self.session_owners: dict[str, str] = {}
         """The participant that last had each CompID, even if the session was removed."""
         self.submitters: set[str] = set()
-        """The name of every token that has ever had one of SUBMITTER_ROLES. The ledger may have references under it."""
+        """The name of every token that has ever had one of SUBMITTER_ROLES.
+
+        The ledger may still remember references (idempotency keys) under these names.
+        """
         self.unshared_submitters: set[str] = set()
-        """The `submitters` that have at some time not had `shared_references`."""
+        """The `submitters` that have ever been without `shared_references`, and may have references of their own."""
         self.token_owners: dict[str, str | None] = {}
         """The participant that last had each token name, even if it was revoked. None for an operator's token."""
         self.token_hashes: dict[str, str] = {}
-        """Every hash of a secret that a token has ever had, with the name of that token."""
+        """Maps the hash of every token secret, current or past, to the name of its token."""
         self.joining: JoiningOpened | None = None
         """The terms on which anyone with the code can join. None while joining is closed."""
         self.joined: set[str] = set()

@@ -36,7 +36,7 @@ _REPEAT = "repeat the command"
 
 
 class CloseOutHandler:
-    """Executes a CloseOut, or writes a CommandRejected. The participant hears only of an order that is accepted."""
+    """Executes a CloseOut, or writes a CommandRejected. The participant gets reports only if the order is accepted."""
 
     def __init__(
         self,
@@ -101,10 +101,10 @@ class CloseOutHandler:
         return reject
 
     def _check_position(self, name: str, attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
-        """Return a reject if the order exceeds the position that it closes in a collateralized contract.
+        """Return a reject if an order in a collateralized contract is larger than the position that it should close.
 
         The excess would open a new position without collateral. In other instruments, only the ledger knows what the
-        participant holds, so the matcher cannot check it.
+        participant holds, so the matcher cannot make this check.
         """
         if instrument.max_price is None:
             return None
@@ -134,7 +134,7 @@ class CloseOutHandler:
     def _execute(self, command: CloseOut, attributes: OrderAttributes, instrument: TradedInstrument) -> None:
         name, position = command.participant, self._tape.cause
         cl_ord_id = f"CLOSE-OUT-{format_order_id(self._partition, position)}"
-        # The member could have used this ClOrdID on purpose, to block the close-out.
+        # Make the ClOrdID unique. The member could have used it on purpose, to have the close-out fail as a duplicate.
         while self._market.participants[name].is_used(cl_ord_id):
             cl_ord_id += "+"
         order = Order(name, command.session, b"", position, cl_ord_id, attributes)

@@ -34,8 +34,9 @@ class ConnectionStateHandler:
             case SessionDisconnected():
                 tracker.on_disconnected(participant, session, record)
             case DisconnectCompleted():
-                # Date the cancel by the gateway's time. This partition may have been down since then, and the requests
-                # that the member sent meanwhile must not count as sent before the cancel, which would make them stale.
+                # Record the cancel at the time when the gateway requested it, and not now. A resent order is stale if
+                # it was first sent before the cancel. If this partition was down in between, using the current time
+                # would make the orders from that outage stale.
                 if disconnect := tracker.complete(participant, session, record, min(event_time, self._tape.now)):
                     self._cancel_orders([disconnect])
         self._report(participant, session)
@@ -48,7 +49,8 @@ class ConnectionStateHandler:
                 self._report(disconnect.participant, disconnect.session)
 
     def _cancel_orders(self, disconnects: Sequence[DueCancel]) -> None:
-        # Scan each participant's orders once, however many of its sessions a failed gateway disconnected.
+        # A failed gateway can disconnect many sessions of one participant. Group the sessions by participant, so that
+        # each participant's orders are scanned only once.
         by_participant: dict[str, dict[str, DueCancel]] = {}
         for disconnect in disconnects:
             by_participant.setdefault(disconnect.participant, {})[disconnect.session] = disconnect

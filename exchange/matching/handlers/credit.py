@@ -56,7 +56,7 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Wait(Enum):
-    """The outcome for a valid request that the caller must park."""
+    """A result of `CreditHandler.check`: the request is valid, but the caller must park it until it has funds."""
 
     FOR_FUNDS = auto()
 
@@ -79,9 +79,9 @@ class CreditHandler:
     ) -> Reject | Wait | None:
         """Check the funds for a valid order or cancel/replace of a credit-checked participant.
 
-        Return None if the request can execute now, MUST_WAIT if the caller must park it, or else a reject. A lack of
-        funds leads to a reject only once the ledger has been asked after the request arrived, and has no more free
-        funds.
+        Return None if the request can execute now, MUST_WAIT if the caller must park it, or else a reject. A request
+        that lacks funds first waits while the matcher asks the ledger for more. It is rejected only if the ledger's
+        answer still leaves it short.
 
         `position` is the request's log position. For a replace, `replaced` is the live order that it changes.
         """
@@ -98,8 +98,9 @@ class CreditHandler:
         if instrument.max_price is not None:
             least, wanted = self._find_needs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.collateral.find_share(replaced))
-            # An order that closes a position needs no funds, but a blocked account must not enter it. So ask the
-            # ledger, unless it has granted this asset since it last blocked the account.
+            # A blocked account must not trade, but its empty budget would not stop an order that closes a position,
+            # which needs no funds. So wait for the ledger's answer, unless a grant has already shown that the account
+            # is not blocked.
             if asset not in credit.granted_since_block:
                 self._request(participant, asset, max(0, wanted - available))
                 return MUST_WAIT
@@ -110,7 +111,8 @@ class CreditHandler:
                 overdue = find_overdue_fees(self._market, participant, instrument)
                 least, wanted = least + overdue, None if wanted is None else wanted + overdue
             if wanted == 0 and self._market.rules.empty_market_buy_needs_funds:
-                # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
+                # A market buy that finds no offers costs nothing, so even a blocked account's empty budget would cover
+                # it. Ask for a minimal amount, so that the ledger is consulted and can reject the order.
                 wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
@@ -139,9 +141,9 @@ class CreditHandler:
         if credit is None or not self._market.rules.triggered_stop_waits_for_funds:
             return False
         if attributes.order_type != STOP or attributes.side is not _BUY or instrument.auction is not None:
-            return False  # the stop's reservation covers all that it can spend now
+            return False  # only a market buy in continuous trading can spend more than it has reserved
         if instrument.max_price is not None:
-            return False  # in a collateralized contract, a stop has reserved its worst case
+            return False  # in a collateralized contract, a stop has reserved funds for its worst price
         if credit.parked_stops and order.position != next(iter(credit.parked_stops)):
             return True
         budget, bound = self._funds.find_budget(participant, attributes), order.price or None
@@ -158,10 +160,10 @@ class CreditHandler:
     def _find_needs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int]:
-        """Return the least and the most cash that an order in a collateralized contract needs.
+        """Return the minimum and the maximum cash that an order in a collateralized contract needs.
 
-        The order is rejected if the least is not available. The two amounts differ only for a market order that matches
-        at once, because such an order trades for as long as its cash lasts.
+        The order is rejected if the minimum is not available. The two amounts differ only for a market order that
+        matches at once, because such an order trades for as long as its cash lasts.
         """
         collateral, instrument = self._funds.collateral, self._market.instruments[attributes.symbol]
         overdue = find_overdue_fees(self._market, participant, instrument)
@@ -188,9 +190,9 @@ class CreditHandler:
     def _find_costs(
         self, participant: str, attributes: OrderAttributes, lots: int, replaced: Order | None
     ) -> tuple[int, int | None]:
-        """Return the least and the most funds that an order needs.
+        """Return the minimum and the maximum funds that an order needs.
 
-        The order is rejected if the least is not available. The most is None if the order could use any amount.
+        The order is rejected if the minimum is not available. The maximum is None if the order could use any amount.
         """
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
@@ -210,7 +212,10 @@ class CreditHandler:
     def _find_most_cost(
         self, participant: str, attributes: OrderAttributes, bound: int | None, lots: int, sweep_cost: int | None
     ) -> int | None:
-        """Return the most that a market buy could spend, usually its `sweep_cost`. None means that it has no limit."""
+        """Return the most that a market buy could spend, or None if it could spend any amount.
+
+        That is usually `sweep_cost`, the cost of buying its lots from the best offers.
+        """
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
         if best_offer is None or highest_offer is None or not self._market.rules.market_buy_requests_worst_cost:
@@ -257,10 +262,10 @@ class CreditHandler:
             return _SUSPENDED
         if block is not None and parked.position <= block.request:
             return Reject(RejectReason.INSUFFICIENT_CREDIT, block.detail)
-        return self.check_wait(parked.time)  # after a long wait, the market may have moved
+        return self.check_wait(parked.time)  # a request that has waited too long fails, as the market may have moved
 
     def check_wait(self, since: UtcNs) -> Reject | None:
-        """Return the reject for a wait that has lasted too long, or that began before venue time was set back."""
+        """Return a reject if a wait that began at `since` has timed out, or if venue time was set back to before it."""
         limit = min(MAX_WAIT_NS, self._market.stall_timeout_ns)
         if 0 <= self._tape.now - since < limit:
             return None
@@ -296,7 +301,7 @@ class CreditHandler:
         credit.is_suspended = True
         self._cancel_open_orders(participant, CancelReason.BUDGETS_SUSPENDED)
         for budget in credit.budgets.values():
-            budget.amount = 0  # so that a recall returns nothing
+            budget.amount = 0  # the amount is in doubt, so a recall must return none of it to the ledger
         return credit
 
     def reset(self, participant: str) -> None:
@@ -307,7 +312,7 @@ class CreditHandler:
         if participant in self._funds.credit:
             self._close_budgets(participant)
             self._funds.credit[participant] = Credit(self._tape.cause, self._market.participants[participant])
-        else:  # the ledger may have missed the BudgetsClosed from when the check was turned off
+        else:  # repeat the BudgetsClosed, in case the ledger missed it when the credit check was turned off
             self._tape.write_budget_report(BudgetsClosed(participant))
         for instrument in self._market.instruments.values():
             if instrument.max_price is not None and instrument.phase is not TradingPhase.DELISTED:
@@ -329,7 +334,7 @@ class CreditHandler:
             self._return_unused(participant, asset, budget)
 
     def report_position(self, participant: str, symbol: str) -> None:
-        """Tell the ledger a position that it cannot derive from this partition's trades."""
+        """Report a participant's net position to the ledger, for when the ledger cannot derive it from trades."""
         position = self._market.positions.net[symbol].get(participant, 0)
         self._tape.write_budget_report(PositionReported(participant, symbol, pack_amount(position)))
 
@@ -375,7 +380,7 @@ class CreditHandler:
             self._request_deficit(participant, asset)
 
     def on_instruction(self, payload: bytes) -> BudgetInstruction | None:
-        """Apply an instruction of the ledger. Return it if the participant's parked requests may now proceed."""
+        """Apply an instruction of the ledger. Return it if the caller must retry the participant's parked requests."""
         record = try_decode(decode_relayed_effect, payload)
         if isinstance(record, PositionConverted):
             self._tape.write_position_settled(record)
@@ -387,7 +392,8 @@ class CreditHandler:
         if isinstance(record, RecallBudget):
             budget = None if credit is None else credit.budgets.get(record.asset)
             self._return_unused(record.account, record.asset, budget or Budget(), record.recall)
-        # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
+        # Ignore an answer to a request that was made before `credit.since`. The budgets have been closed since that
+        # request, so the ledger has already dropped the budget that the answer refers to.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
                 if record.request > credit.blocked_through and self._market.rules.blocks_accounts:
@@ -414,14 +420,14 @@ class CreditHandler:
             budget = credit.budgets[asset]
             self._tape.write_budget_report(BudgetReturned(participant, asset, 0, pack_amount(budget.reserved), 0))
             self._request_deficit(participant, asset)
-            # A recall has taken the unused budget. Ask for funds again, because the participant's waiting market buys
-            # may cost more than their estimates.
+            # If the participant has waiting market buys and no unused budget, as after a recall, ask for funds again.
+            # Those buys have reserved only an estimate, and may cost more.
             if credit.estimates and not budget.unused:
                 self._request(participant, asset, 0)
         self._funds.changed.clear()
 
     def _request_for_auction(self, instrument: TradedInstrument, price: int) -> None:
-        """Request what the market buys of an auction would lack at its indicative price."""
+        """Request the further funds that an auction's market buys would need at the indicative `price`."""
         funds, market_buys = self._funds, instrument.waiting.market_buys
         if (first := market_buys.first()) is None:
             return
@@ -436,7 +442,8 @@ class CreditHandler:
                 increase = funds.find_cost(participant, first.attributes, price, lots) - reserved
                 if (amount := increase - funds.find_budget(participant, first.attributes).unused) > 0:
                     lacking[participant] = amount
-        for order in market_buys.orders():  # the requests are in the order of each participant's first market buy
+        # Send the requests in the order of each participant's first market buy, so that the output is deterministic.
+        for order in market_buys.orders():
             if not lacking:
                 break
             if order.participant in lacking:
@@ -462,14 +469,14 @@ class CreditHandler:
             self._cancel_uncovered(grant.account, grant.asset, budget)
 
     def _cancel_uncovered(self, participant: str, asset: str, budget: Budget) -> None:
-        """Cancel the newest orders that spend from a budget, until it covers the others."""
+        """Cancel the orders that spend from a budget, newest first, until the budget covers the remaining ones."""
         market = self._market
         for _, order in sorted(market.participants[participant].live_positions.items(), reverse=True):
             if budget.unused >= 0:
                 return
             exposure = market.credit[participant].exposures.get(order.attributes.symbol)
             if exposure is not None and not exposure.reserved:
-                continue  # the orders in this contract only close a position
+                continue  # the orders in this contract reserve nothing, so canceling one would free no funds
             spent = find_spent_asset(market.instruments[order.attributes.symbol], order.attributes.side)
             if spent == asset and not market.is_parked(order):
                 self._live.cancel(order, CancelReason.INSUFFICIENT_CREDIT, ends_event=True)

@@ -31,8 +31,8 @@ class ListingHandler:
     """Applies listings by the rules of exchange.records.trading.reference_data.
 
     Each change of a listing is written to the tape, after the cancels that it causes. A reader of the tape therefore
-    sees every order and trade in the old tick and lot size before it sees the new ones. The one exception is a first
-    listing that does not start halted: readers take it from the reference data.
+    sees all orders and trades in the old tick and lot size before it sees the new sizes. An instrument's first listing
+    is not written, unless the instrument starts halted. Readers take that listing from the reference data.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class ListingHandler:
         if instrument is None or instrument.phase is TradingPhase.DELISTED:
             self._list(instrument, record.instrument, record.halted)
         else:
-            # First apply a closing time that has passed, even if no clock tick has done so yet.
+            # If the old closing time has passed and no clock tick has acted on it yet, close the contract first.
             self._phases.follow_terms(instrument)
             self._change(instrument, record.instrument)
         instrument = self._market.instruments[record.instrument.symbol]
@@ -59,13 +59,15 @@ class ListingHandler:
         self._market.count_open_lots(instrument)
         if self._market.rules.publishes_contract_terms:
             terms = read_terms(record.instrument)
-            if is_silent:  # market data takes the first terms from the listing, so they need no tape record
+            # Market data reads a new instrument's terms from its listing. Store them as if they were already published,
+            # so that the two calls below write no tape record for them.
+            if is_silent:
                 instrument.terms, instrument.open_interest = terms, "0" if terms.cash_settled else None
             self._set_terms(instrument, terms)
             self._publish_open_interest(instrument)
 
     def on_announced(self, record: ResultAnnounced) -> None:
-        """End trading in a contract and publish its result, now or once it is listed here."""
+        """End trading in a contract and publish its result. If it is not listed here yet, that happens once it is."""
         self._market.announced[record.symbol] = record
         instrument = self._market.instruments.get(record.symbol)
         if instrument is not None and instrument.phase is not TradingPhase.DELISTED:

@@ -41,7 +41,8 @@ class MassRequestHandler:
         """List the selected orders within `scope`, or reject the request. It consumes no ClOrdID."""
         quotas, payer, now = self._market.quotas, request.payer or source.participant, self._tape.now
         reject = self._validate(source, request)
-        # The list at Logon is never throttled, because the member cannot retry it. The gateway paces it instead.
+        # Exempt the order list that is sent at Logon from the quota, because the member cannot retry it. The gateway
+        # limits the rate of these lists instead.
         if reject is None and request.scope != MassScope.AT_LOGON:
             reject = quotas.admit(payer, Work.LISTS, 1, now)
         orders = []

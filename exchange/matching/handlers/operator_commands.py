@@ -56,7 +56,10 @@ class OperatorHandler:
                 self._close_after_loss()
 
     def _close_after_loss(self) -> None:
-        """Halt every instrument and cancel every order after a data loss. The lost records may have ended any order."""
+        """Halt every instrument and cancel every order after a data loss.
+
+        An order that looks live may have been filled or canceled in the lost records.
+        """
         self._market.connections.lost_at = self._tape.now
         for instrument in self._market.instruments.values():
             if instrument.phase not in (TradingPhase.HALTED, TradingPhase.DELISTED):
@@ -210,7 +213,8 @@ class AmendmentHandler:
         change = -removed * find_lot_quantity(trade.units)
         for half in (trade.maker, trade.taker):
             self._market.positions.add(trade.symbol, half.participant, half.attributes.side, change, trade.cause)
-        # Recompute reservations only after both positions have changed. In a self-trade, the two changes cancel out.
+        # Recompute the reservations only after both positions have changed. In a self-trade the two changes cancel out,
+        # and recomputing between them could request funds that are not needed.
         for half in (trade.maker, trade.taker):
             self._credit.follow_position(half.participant, trade.symbol)
         cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)

@@ -176,8 +176,8 @@ class OrderHandler:
         if target is None:
             request, target = _follow_rejected_replace(source.ids, request)
         elif source.ids is not None and request.orig_cl_ord_id in source.ids.parked_replaces:
-            # The cancel names a replace that waits for funds. Identify the order by its position, so that the cancel is
-            # not rejected for using a superseded ClOrdID.
+            # The cancel's OrigClOrdID belongs to a replace that still waits for funds, so it is not the order's current
+            # ClOrdID, and validation would reject it. Identify the order by its position instead.
             request = structs.replace(request, order_position=target.order.position)
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
@@ -249,7 +249,8 @@ class OrderHandler:
             if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
                 reject = Reject(RejectReason.INSTRUMENT_DELISTED)
             is_cancel = isinstance(request, InvalidCancel)
-            # Keep the gateway's STALE_ORDER, which takes precedence over a kill switch and safe mode.
+            # If the gateway found the request stale, validate it as stale here too. Otherwise a kill switch or safe
+            # mode would replace the reason STALE_ORDER, which has higher precedence.
             if self._market.rules.rejected_replace_reduces_order:
                 stale = stale or reject.reason is RejectReason.STALE_ORDER
             reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
@@ -295,8 +296,10 @@ class OrderHandler:
     def _look_up(self, source: OrderSource, ids: ClOrdIds, request: StatusRequest) -> None:
         """Answer a status request that gives only a ClOrdID (decision 250).
 
-        If no order has that ID, report whether another request has used it, it was never used, or it may have been
-        forgotten.
+        If no order has that ID, the reason in the reply tells three cases apart:
+        - DUPLICATE_CL_ORD_ID: another kind of request, or a rejected order, has used the ID.
+        - UNKNOWN_ORDER: the ID may have been used and forgotten.
+        - UNUSED_CL_ORD_ID: the ID was never used.
         """
         if (target := resolve_order(ids, request.cl_ord_id, None)) is not None:
             self._tape.write_status(source, request, target)
@@ -314,7 +317,7 @@ class OrderHandler:
         stale = _is_stale(poss_dup, self._tape.now, canceled_at)
         is_known = poss_dup.poss_resend and resolve_order(source.ids, request.cl_ord_id, None) is not None
         if is_known and isinstance(request, NewOrder | InvalidOrder):
-            # PossResend(97)=Y on a known order gets its status, not a second order (FIX 4.4 vol. 2, PossResend).
+            # The order is already known, so report its status and do not enter it again (FIX 4.4 vol. 2, PossResend).
             self.on_status(source, _build_status_request(request))
         elif isinstance(request, NewOrder):
             self.on_new_order(source, request, delay_ns, stale)
@@ -405,7 +408,7 @@ class OrderHandler:
     def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:
         instrument = self._market.instruments.get(request.symbol)
         if instrument is None:
-            return None  # no order has this symbol, which `_validate_target` reports
+            return None  # no order can have an unknown symbol, so `_validate_target` will reject the request
         quantity, price = request.quantity, None if request.order_type in (MARKET, STOP) else request.price
         current = None if target is None else target.order.attributes
         reason = validate_listing(request, instrument) or validate_replace_attributes(
@@ -414,8 +417,8 @@ class OrderHandler:
         if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules.oversized_order_can_be_reduced:
             assert quantity is not None
             if current is not None and quantity < current.quantity:
-                # A member must be able to reduce an order after `largest_order` was lowered. The quantity is checked
-                # last, so all other checks have passed.
+                # Accept a reduction even if it is still above `largest_order`, which may have been lowered since the
+                # order was entered. No other fault is missed here, because the quantity is checked last.
                 return None
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
@@ -439,7 +442,8 @@ class OrderHandler:
         band, still reduce or cancel its order. refused_replaces.py explains why.
         """
         ids = source.ids
-        # A request that the gateway did not admit is rejected before the check for duplicates, so check here too.
+        # A replace with a duplicate ClOrdID must leave its order unchanged. Look the ClOrdID up here, because a request
+        # that the gateway did not admit is rejected without the check for duplicates.
         is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
@@ -450,20 +454,24 @@ class OrderHandler:
         order = target.order
         if _could_change(ids, request, order) and self._is_refusal(reject, request, target):
             self._reduce_or_cancel(order, request)
-            # Parked requests are released oldest first. So if this replace has waited, no earlier one is still parked.
+            # Reject the order's parked replaces too, but only if this replace has just arrived. If it was parked
+            # itself, the earlier ones were released before it, and any that remain are later ones.
             if parked is None or parked.position == self._tape.cause:
                 self._refuse_parked_replaces(order)
         ids.remember_rejected_replace(request.cl_ord_id, order.position)
 
     def _is_refusal(self, reject: Reject, request: ReplaceOrder | InvalidReplace, target: ResolvedOrder) -> bool:
-        """Return whether a cancel/replace was rejected through no fault of its own: for load, a state or a limit."""
+        """Return whether a cancel/replace was rejected through no fault of its own.
+
+        That is so if the reason is the venue's load, the market's state or a limit.
+        """
         category = REJECT_CATEGORIES[reject.reason]
         if category is not RejectCategory.STATE:
             return category is RejectCategory.LOAD
         if not self._market.rules.replace_rejected_for_state_reduces_order or (terms := _find_terms(request)) is None:
             return False
-        # Some rejects, such as that for safe mode, come before the request's terms are checked. Check the terms now,
-        # because a replace that is also wrong in itself must leave its order unchanged.
+        # A replace that is also invalid in itself must leave its order unchanged. Some rejects, such as that for safe
+        # mode, are decided before the replace's price, quantity and options are validated, so validate them now.
         instrument, terms = self._market.instruments[terms.symbol], _drop_repeats(terms, target.order.attributes)
         fault = self._validate_replace(terms, target)
         if fault is not None and REJECT_CATEGORIES[fault.reason] is RejectCategory.REQUEST:
@@ -493,7 +501,10 @@ class OrderHandler:
         self._tape.write_restricted(order)
 
     def _refuse_parked_replaces(self, order: Order) -> None:
-        """Reject an order's earlier cancel/replaces that wait for funds, because they could undo its reduction."""
+        """Reject an order's earlier cancel/replaces that wait for funds.
+
+        A later replace has just been refused, and may have reduced the order. Executing an earlier one could undo that.
+        """
         credit, ids = self._market.credit.get(order.participant), self._market.participants[order.participant]
         if credit is None or order.position not in ids.parked_replaces.values():
             return
@@ -589,8 +600,8 @@ def _merge_attributes(order: Order, request: ReplaceOrder) -> OrderAttributes:
 def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) -> Requester:
     """Store the reply route of a valid cancel or cancel/replace in its order, and return the requester to report.
 
-    A report carries only one route, which is for the order's own session. So a request from another session leaves the
-    route unchanged.
+    A report carries only one reply route: the one for the session that entered the order. So a request from another
+    session leaves the route unchanged.
     """
     if source.session == order.session:
         order.route = request.route
@@ -600,8 +611,9 @@ def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) ->
 def _drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
     """Return a cancel/replace without the values that only repeat those of its order.
 
-    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions. An
-    equivalent order type, such as limit for a market-to-limit order, is changed to the order's own type.
+    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions. A
+    client may also state an equivalent order type, such as limit for a market-to-limit order. That is changed to the
+    order's own type.
     """
     order_type, named, kept = request.order_type, request.options, current.options or NO_OPTIONS
     is_original_type = kept.stop_price and order_type == _TYPES_BEFORE_TRIGGER.get(current.order_type)

@@ -57,14 +57,16 @@ class PhaseHandler:
     def set_safe_mode(self, active: bool) -> None:
         """Enter or leave safe mode.
 
-        Entering applies no deadline first, so that an overdue auction does not trade. Leaving applies the transitions
-        and time limits that have waited.
+        On entering, overdue deadlines are not applied, so that an overdue auction does not uncross. On leaving, the
+        scheduled transitions and auction time limits that fell due in safe mode are applied.
         """
         market = self._market
         if active:
             market.is_in_safe_mode = True
             return
-        self.apply_deadlines()  # still in safe mode, so that each instrument goes straight to the current phase
+        # Catch up with the schedule while safe mode is still on, so that its transitions are only noted as missed. Each
+        # instrument then goes straight to the current phase, and skips any that have passed.
+        self.apply_deadlines()
         market.is_in_safe_mode = False
         missed, market.missed_transitions = market.missed_transitions, {}
         self._enter_scheduled_phase([each for each in self._list_active() if each.symbol in missed])
@@ -81,7 +83,7 @@ class PhaseHandler:
             self.on_schedule(self._market.schedule.hours)
 
     def on_command(self, command: PhaseSet, named: TradedInstrument | None) -> None:
-        """Apply or reject a command. `named` is its instrument, or None if it is for all."""
+        """Apply or reject a command. `named` is the command's instrument, or None if it is for all instruments."""
         self.apply_deadlines()
         phase = command.phase
         instruments = [
@@ -101,8 +103,8 @@ class PhaseHandler:
     def halt(self, instrument: TradedInstrument, was_pending: bool) -> None:
         """Halt a listed instrument, after applying the deadlines that are due.
 
-        `was_pending` means that the operator gave the halt during an outage. The halt then comes before the deadlines,
-        so that no auction of the instrument ends first.
+        `was_pending` means that the operator gave the halt during an outage. The deadlines are then not applied first,
+        because an auction whose time ran out in the outage would uncross before the halt.
         """
         if not was_pending:
             self.apply_deadlines()
@@ -131,7 +133,8 @@ class PhaseHandler:
     def apply_deadlines(self) -> None:
         """Apply everything that is due at the current record. Call this before anything that can trade.
 
-        Orders expire and contracts close before phases change, so that an uncross fills no order too late.
+        Orders expire and contracts close before phases change. An uncross thus fills no order after its expiry, or
+        after its contract's closing time.
         """
         market, now = self._market, self._tape.now
         self._live.expire_good_till_date(now)
@@ -159,7 +162,7 @@ class PhaseHandler:
     def _change_on_command(
         self, instruments: list[TradedInstrument], phase: TradingPhase, end: UtcNs | None = None
     ) -> None:
-        """Change the phase of all the instruments, or of none if that would trade in safe mode."""
+        """Change the phase of the instruments. In safe mode, reject the whole command if any uncross would trade."""
         if self._market.is_in_safe_mode:
             for instrument in instruments:
                 if _needs_uncross(instrument, phase) and is_crossed(instrument):
@@ -183,7 +186,7 @@ class PhaseHandler:
             outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
             if must_extend and extend_auction(self._market, instrument, phase, self._tape):
-                self._stops.run(instrument)  # triggered stops that have waited through a halt join the auction
+                self._stops.run(instrument)  # add any triggered stops that waited through a halt to the auction
                 return
             uncross(self._market, instrument, outcome, self._live, self._executor)
             price = None if outcome is None else outcome.price
@@ -203,13 +206,15 @@ class PhaseHandler:
                     self._market.recount(order)
                     self._tape.end_entry(order)
         if phase is TradingPhase.CONTINUOUS:
-            self._stops.cancel_through_wide_band(instrument)  # the stop-limit orders that joined an auction
+            # Stop-limit orders that were triggered in the auction skipped the band check. Cancel those that still rest
+            # at extreme prices.
+            self._stops.cancel_through_wide_band(instrument)
         if instrument.must_run_stops:
             if price is not None:
                 waiting.trigger(price)
             self._stops.run(instrument)
             if phase is TradingPhase.CONTINUOUS:
-                # Check again, for the stop-limit orders that waited through a halt and have just executed.
+                # The stops that waited through a halt have just executed, also without a band check. So check again.
                 self._stops.cancel_through_wide_band(instrument)
 
     def _enter_scheduled_phase(self, instruments: list[TradedInstrument]) -> None:

@@ -148,7 +148,8 @@ class ScriptHandler:
         )
         other = Order(COUNTERPARTY, COUNTERPARTY, b"", self._tape.cause, f"FILL-{self._tape.cause}", terms)
         other.leaves, other.notional = 0, step.price * step.quantity
-        # A scripted fill does not move the band, but readers of the tape would assume so.
+        # Readers of the tape move the band with every trade, but a scripted fill does not move it. Publish the band
+        # again to correct them.
         self._market.instruments[terms.symbol].band.republish()
         if target.terminal_status is None:
             self._executor.trade_with(order, other)

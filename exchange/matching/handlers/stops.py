@@ -29,7 +29,10 @@ MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""
 
 SCANNING_STOP_WEIGHT = 20
-"""How much a stop counts towards MAX_STOPS_PER_RECORD if its self-trade prevention may have to search the book."""
+"""The weight of a slow stop in MAX_STOPS_PER_RECORD, where an ordinary stop counts as 1.
+
+A stop is slow if its self-trade prevention may have to search the book.
+"""
 
 _CONTINUOUS = TradingPhase.CONTINUOUS
 
@@ -60,7 +63,7 @@ class StopHandler:
                 self._execute(instrument, order)
         waiting, band = instrument.waiting, instrument.band
         if band.state is HELD and waiting.triggered.first() is None and waiting.parked_stops.first() is None:
-            band.update()  # the cascade has ended
+            band.update()  # the last triggered stop has executed, so the held band may move to the last trade
         instrument.must_run_stops = waiting.has_stops() or band.state is HELD
 
     def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
@@ -101,7 +104,7 @@ class StopHandler:
             self.run(instrument)
 
     def _park(self, instrument: TradedInstrument, order: Order) -> None:
-        self._executed += 1  # finding the stop's cost in the book took as long as an execution
+        self._executed += 1  # count it as executed, because searching the book for its cost took as long
         self._live.move(order, instrument.waiting.parked_stops)
         parked_stops = self._market.credit[order.participant].parked_stops
         parked_stops[order.position] = ParkedStop(self._tape.cause, self._tape.now)
@@ -128,14 +131,18 @@ class StopHandler:
 def _is_checked_by_band(instrument: TradedInstrument) -> bool:
     """Return whether the band applies to the limit price of a triggered stop.
 
-    It does not in an auction or after a halt, when a stop must be able to follow a gap of any size.
+    It does not apply in an auction or after a halt. The price may then have jumped by any amount, and the stop must
+    still be able to trade.
     """
     has_operator_price = instrument.reference.confirmation is AWAITED
     return instrument.auction is None and (has_operator_price or instrument.band.state is not WIDE)
 
 
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:
-    """Return whether a stop's self-trade prevention may search the book, for FOK, MinQty or a volatility auction."""
+    """Return whether executing a stop may involve a search of the book for self-trades.
+
+    With self-trade prevention, that search precedes a FOK or MinQty order, and the start of a volatility auction.
+    """
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
     looks_ahead = find_minimum(order.attributes) > 0 or may_interrupt
     return looks_ahead and find_prevention(order.participant, order.attributes, market.self_trade_modes) is not None
