@@ -19,7 +19,10 @@ class SequencerAddress:
 JETSTREAM = "jetstream"
 """The JetStream engine's name in the config. It also stands in for the sequencer's name in status documents."""
 OLDEST_SERVER = (2, 12)
-"""The oldest supported NATS server release. With 2.9, followers diverged permanently after their leader was paused."""
+"""The oldest supported NATS server release.
+
+In release 2.9, a follower's log could diverge permanently from its leader's after the leader had been paused.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +32,8 @@ class JetStreamAddress:
     - `servers`: `nats://HOST:PORT` URLs, in order of preference.
     - `authorities`: the path of the PEM file with the CAs of the servers' certificates. If set, TLS is required.
     - `replicas`: the number of servers that store each partition.
-    - `partitions`: the partitions that the process may use. A server counts as working if the leaders of these
-      partitions answer through it.
+    - `partitions`: the partitions that the process may use. The process treats a server as working if it can reach
+      the leaders of all these partitions through that server.
     - `generation`: the cluster generation. It is 0 unless the venue has been restored or has moved.
     - `venue_id`: the venue's ID, or "" if its config has none.
     - `is_moving`: whether the process may read a retired log or an incomplete copy. Only `ordinal move` sets it.

@@ -52,7 +52,7 @@ def parse_level(text: str, committers: int) -> int:
 # --- values
 
 UNPLACED = Position(-1)
-"""A placeholder for a run's unknown partition position. A reader that asks for `Detail.PAYLOADS` may receive it."""
+"""The `position` of a run whose partition position is unknown. A reader with `Detail.PAYLOADS` may get such runs."""
 
 
 class Detail(Enum):
@@ -62,7 +62,7 @@ class Detail(Enum):
     """
 
     LEVEL = auto()
-    """Everything, including an `on_level` as soon as any stream of the partition has grown."""
+    """Each record with its partition position, and an `on_level` call whenever any stream of the partition grows."""
     POSITIONS = auto()
     """Each record with its partition position. The end that `on_level` gives may lag behind the partition's."""
     PAYLOADS = auto()
@@ -168,7 +168,10 @@ class ClaimRejectedError(Exception):
 
 
 class ForeignRecordsError(AssertionError):
-    """A single-writer stream ends beyond its writer's position: another process has written to it."""
+    """A stream that should have a single writer has more records than that writer has staged.
+
+    Another process must therefore have written to it.
+    """
 
 
 class ReadGapError(Exception):
@@ -247,13 +250,14 @@ class Publication(Protocol):
         """Discard the staged records and continue at `position`, after a decoder has resumed from a checkpoint."""
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Like `restart`, for a stream of identical records, such as clock ticks.
+        """Discard the staged records and continue at `position`, in a stream of identical records such as clock ticks.
 
-        If a new epoch loses the end of the stream, staged records that would leave a gap are dropped, not resent.
+        A new epoch can lose the stream's last records, so that resending the staged records would leave a gap. Unlike
+        after `restart`, the engine then drops the staged records.
         """
 
     async def wait_for_progress(self) -> None:
-        """Wait until any publication of the client is opened or lost, or has its ends advanced."""
+        """Wait until any publication of the client opens, loses its stream, or sees its `end` or `durable` advance."""
 
     async def wait_open(self) -> None:
         """Wait until the publication is open."""
@@ -290,12 +294,15 @@ class ExclusivePublication(Publication, Protocol):
     on_appended: Callable[[], None] | None
     on_lost: Callable[[], None] | None
     on_wanted: Callable[[], None] | None
-    """Called when another process's claim with `is_wanted` is rejected."""
+    """Called when another process wants the stream: it has sent a claim with `is_wanted`, which was rejected."""
     on_resumed: "Callable[[ExclusivePublication], None] | None"
-    """Called after a reconnect. It is passed the publication, because holding a reference would create a cycle."""
+    """Called after a reconnect, with this publication as its argument.
+
+    The callback must not keep its own reference to the publication, because that would be a reference cycle.
+    """
 
     def release(self) -> None:
-        """Allow other processes to claim the stream. Staged records are still written until it is claimed."""
+        """Allow other processes to claim the stream. Until one of them does, this publication can still write."""
 
 
 # --- reading
@@ -308,9 +315,10 @@ class SubscriptionHandler(Protocol):
         """Handle a new or renewed subscription. `ends` are the current ends of the subscribed streams."""
 
     def on_truncated(self, cut: Position) -> Position | None:
-        """Rewind, because a new epoch has lost the records from `cut` on, and the subscription had read beyond `cut`.
+        """Rewind the reader, because a new epoch has lost records that the subscription had already read.
 
-        Return the position to resume at, at most `cut`, or None for the partition's current end (architecture, rule 5).
+        `cut` is the position of the first lost record. Return the position to resume at, which is at most `cut`, or
+        None for the partition's current end (architecture, rule 5).
         """
 
     def on_records(self, run: ReadRun) -> None:
@@ -339,8 +347,9 @@ def ignore_progress(step: str, done: int, total: int) -> None:
 class History(Protocol):
     """A fixed view of a venue's stored records, for tools.
 
-    The partitions may be captured at slightly different times. The view can therefore have a record, but lack its cause
-    in another partition. `refresh` adds the missing causes. The last records of a running venue may not be durable yet.
+    The partitions may be captured at slightly different times. The view can therefore have a report, but lack the order
+    in another partition that caused it. `refresh` adds such missing causes. The last records of a running venue may
+    not be durable yet.
 
     All calls block. Reads stop at the view's ends, and raise LogError or a subclass for unreadable records. Reading a
     range of an unknown partition raises KeyError.
@@ -442,10 +451,10 @@ class StreamClient(Protocol):
         narrows the selection, for a reader that cannot list the names in advance. `detail` applies only together with
         `streams`.
 
-        With `interval_ms`, new records arrive in at most one batch per interval. This is for readers that are not on
-        the order path, which a busy market would otherwise wake for every order (decision 53). The first record in an
-        interval is delivered at once, and later ones wait for the next interval. A backlog is still delivered at full
-        speed.
+        With `interval_ms`, new records arrive in at most one batch per interval. This is for readers that no order
+        waits for. Without the interval, a busy market would wake them for every order (decision 53). The first record
+        in an interval is delivered at once, and later ones wait for the next interval. A backlog is still delivered at
+        full speed.
 
         Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
         The engine may serve the others in batches (decision 62).
@@ -462,8 +471,12 @@ class StreamClient(Protocol):
     ) -> StreamBatch:
         """Return a batch of sequenced records that starts at `first`. It is empty if `first` is not written yet.
 
-        `max_records` is a soft limit. Raises ConnectionError if the engine is unreachable, LogError or a subclass if
-        `first` is unreadable, ReadGapError, and StreamClientError if access is denied.
+        `max_records` is a soft limit. Raises:
+
+        - ConnectionError if the engine is unreachable.
+        - LogError or a subclass if the record at `first` is unreadable.
+        - ReadGapError if the records arrive out of sequence.
+        - StreamClientError if access is denied.
         """
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
@@ -508,5 +521,6 @@ def find_interval_end(now_s: MonotonicSeconds, interval_ms: int) -> MonotonicSec
     Intervals end at multiples of their length, such as 50, 100 and 150 ms. A process with several subscriptions is thus
     woken once for all of them.
     """
-    now_ms = round(now_s * 1000)  # rounded, because a timer can fire just before the end of its interval
+    # Round, because a timer can fire just before its interval ends. Truncating would return that same end again.
+    now_ms = round(now_s * 1000)
     return (now_ms // interval_ms + 1) * interval_ms / 1000

@@ -85,7 +85,9 @@ class Certificate:
             earlier, self._seen = self._seen, _hash_files(self._entry)
             if self._seen == self._loaded:
                 self._failure = ""
-            elif self._seen == earlier:  # two polls must agree, because a half-written chain can look complete
+            # Load the files only once two polls in a row have found the same content. A renewal may still be writing
+            # them, and a half-written certificate chain can look complete.
+            elif self._seen == earlier:
                 self._load(self._entry, now)
         except (OSError, ValueError) as error:
             if reason_of(error) != self._failure:
@@ -134,7 +136,8 @@ def _warn_of_revocation_lists(entry: TlsEntry) -> None:
 def _hash_files(entry: TlsEntry) -> bytes:
     """Return a digest of the certificate, the key and the CA files.
 
-    The CA files are included so that one that was loaded half-written is loaded again when it is complete.
+    A CA file may have been loaded while it was half written. Because the digest covers it, its completion causes a
+    reload.
     """
     paths = filter(None, (entry.certificate, entry.key, entry.client_authorities, entry.operator_authorities))
     return hashlib.sha256(b"".join(Path(path).read_bytes() for path in paths)).digest()

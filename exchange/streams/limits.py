@@ -18,11 +18,11 @@ class StreamLimits:
     record_bytes: int = 256 * 1024
     """Maximum payload size of a record. A larger record is rejected and the peer disconnected."""
     block_bytes: int = 1024 * 1024
-    """A block is sealed when its runs reach this size, so one event loop iteration may write several."""
+    """The size at which a block is closed and the next one begun. One event loop iteration may thus write several."""
     streams_per_partition: int = 100_000
     """Maximum number of streams in a partition. Opening another is rejected."""
     stream_name_bytes: int = 128
-    """Maximum length of a stream's name. It is limited because a subscriber receives all names in one frame."""
+    """Maximum length of a stream's name. The names of all streams must fit in the one frame that a subscriber gets."""
     unsettled_tail_bytes: int = 64 * 1024 * 1024
     """Maximum bytes appended but not yet durable, over all partitions. Above it, the sequencer pauses publishers."""
     segment_bytes: int = 64 * 1024 * 1024
@@ -39,7 +39,10 @@ class StreamLimits:
     A value of 1 moves all syncs to the thread.
     """
     level_interval_ms: int = 20
-    """Interval between the sequencer's progress updates. Each also syncs pending blocks and serves standby replicas."""
+    """Interval between the sequencer's progress updates to its clients.
+
+    With each update, the sequencer also syncs any pending blocks, and sends standby replicas their input.
+    """
     delivery_interval_ms: int = 50
     """Interval between batches for readers that no order waits for. A longer one saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000
@@ -51,6 +54,6 @@ class StreamLimits:
     log_free_bytes: int = 512 * 1024 * 1024
     """Free disk space below which health is degraded, as a warning before a full disk stops all appends."""
     history_s: int = 604_800
-    """Minimum age of a sealed segment before the `history` policy of `[durability]` applies to it."""
+    """Minimum age at which retention archives or removes a sealed segment, as the config's `history` key directs."""
     scrub_bytes_per_s: int = 256 * 1024
     """Rate at which a sequencer, committer or indexer verifies stored history. Health reports the damage it finds."""

@@ -28,7 +28,7 @@ class _Input:
 
 
 class Merge:
-    """Merges partitions, starting at a cut: the first position to read in each. The caller may leave records out.
+    """Merges partitions, starting at a cut: the first position to read in each. The input may skip positions.
 
     A run is emitted only when no input can still supply an earlier one. Add only durable records, since output cannot
     be withdrawn.
@@ -52,8 +52,9 @@ class Merge:
     @property
     def next_partition(self) -> str | None:
         """The partition that has the next run, or that the merge needs input from. None once the merge is finished."""
-        # Ties are broken by partition name. An empty input at time t can still supply a record at t, so runs at exactly
-        # t must wait for it if their partition's name sorts later.
+        # Choose the lowest (time, partition name). An input with no buffered run competes with the earliest time that
+        # it can still supply. For example, if sym-1 has no run but has reached time t, a run of sym-2 at t must wait:
+        # sym-1 may yet supply a record at t, which would sort first.
         keys = [
             (it.runs[0].sequencing_time if it.runs else it.time, name)
             for name, it in self._inputs.items()

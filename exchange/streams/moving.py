@@ -34,8 +34,9 @@ class MoveNote(msgspec.Struct, frozen=True):
     In a copy's note, `verified` is the end up to which each partition has been read back and compared with the source.
     It is None until `LogCopy.begin` has returned.
 
-    A copy gets a new ID before each attempt to retire its source. An older snapshot of the copy's disk lacks that ID,
-    so it cannot be completed in the copy's place. `earlier_ids` are the IDs that the copy had before.
+    A copy gets a new ID before each attempt to retire its source, and the retired source stores that ID. An older
+    snapshot of the copy's disk lacks the ID, so the move cannot be completed on such a snapshot by mistake.
+    `earlier_ids` are the IDs that the copy had before.
     """
 
     id: str
@@ -71,20 +72,24 @@ def explain_retired(note: MoveNote) -> str:
 
 
 class MovableHistory(History, Protocol):
-    """A `History` that also gives access to what remains of the part of the log that retention has removed."""
+    """A `History` that can also read the state and the records that retention has kept below each partition's floor."""
 
     def find_floors(self) -> Mapping[str, StoredPartition]:
         """Return the state at the floor of each partition from which retention has removed records."""
 
     def read_payloads(self, partition: str, stream: str, first: StreamPosition, end: StreamEnd) -> list[bytes]:
-        """Return a range of a stream. Unlike `stream_records`, this can read the tail of a journal below the floor."""
+        """Return the payloads of a stream from `first` to `end`.
+
+        Retention keeps the last records of each session journal, even below the floor. Unlike `stream_records`, this
+        method can read them.
+        """
 
 
 class RemovedPart(NamedTuple):
-    """What remains of a partition below its floor: its state at the `floor`, and the runs that retention `spared`.
+    """What retention has kept of a partition below its floor, the position up to which it has removed records.
 
-    `spared` first has the runs of the permanent streams, in position order. The tails of the session journals follow,
-    as UNPLACED runs.
+    `floor` is the partition's state at that position. `spared` has the runs that were kept: first those of the
+    permanent streams, in position order, and then the last records of each session journal, as UNPLACED runs.
     """
 
     floor: StoredPartition
@@ -104,7 +109,7 @@ class LogSource(Protocol):
         """Raise LogNotFoundError if there is no log, and LogError if a log cannot be fully copied or retired."""
 
     def hold(self) -> AbstractContextManager[None]:
-        """Lock the logs of a stopped venue, if the engine can, and check that they have every durable record."""
+        """Lock the logs of a stopped venue, if the engine has locks. Check that the logs have every durable record."""
 
     def retire(self, note: MoveNote) -> None:
         """Durably mark the logs as retired, so that no release starts on them. This is idempotent and irreversible."""
@@ -123,13 +128,13 @@ class LogCopy(Protocol):
         """Return the name of a log or directory at the destination that already has a venue's data, or "" if none."""
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note. Once the destination has a note, only a move can open it."""
+        """Store the note in the copy. From then on, only a move can open the copy."""
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
-        """Start the copy over: each partition then ends at its floor, or is empty if it is not in `removed`.
+        """Reset the copy: each partition then ends at its floor, or is empty if it is not in `removed`.
 
-        An engine may keep what it has copied of the command partition, because retention never removes from it.
-        `first_time` is the sequencing time of the command partition's first record.
+        An engine may keep the command partition's records that are already copied, because retention never removes any
+        of them. `first_time` is the sequencing time of the command partition's first record.
         """
 
     def read(self) -> History:

@@ -68,8 +68,9 @@ def parse_checkpoint_stream(name: str) -> tuple[str, str]:
 
 
 def find_journal_tail(end: int) -> StreamPosition:
-    """Return the position from which a gateway must read a session journal of length `end`, to take the session over.
+    """Return the position from which a gateway must read a session journal with `end` records, to take it over.
 
-    A journal has a full state record at every multiple of STATE_EVERY. This is the position of the last one.
+    A journal has a record with the session's full state at every multiple of STATE_EVERY. The result is the position of
+    the last such record. The records from there on are the journal's tail.
     """
     return StreamPosition(max(0, end - 1) // STATE_EVERY * STATE_EVERY)

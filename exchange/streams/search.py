@@ -63,7 +63,9 @@ def seek_stream(history: History, partition: str, stream: str, first: int) -> It
 
     found = find_first(history.partitions[partition].stream_ends.get(stream, 0), is_reached)
     if found:
-        is_reached(found - 1)  # raises if the previous record is removed, because it may have been requested
+        # Read the record before `found`, only to raise HistoryRemovedError if retention has removed it. Its partition
+        # position is then unknown, so it may have been one of the requested records.
+        is_reached(found - 1)
     return history.stream_records(partition, stream, StreamPosition(found))
 
 

@@ -45,7 +45,7 @@ class Validity:
         return self.start <= now <= self.end
 
     def explain(self, now: datetime) -> str:
-        """Return why clients reject the certificate or soon will, or "" if neither."""
+        """Return a warning if the certificate is not yet valid, has expired or expires soon. Otherwise return ""."""
         if now < self.start:
             return f"its TLS certificate is not valid before {self.start:%Y-%m-%d %H:%M} UTC; check the system clock"
         if self.end - now > min(timedelta(days=CERTIFICATE_WARNING_DAYS), (self.end - self.start) / 10):
@@ -74,12 +74,12 @@ def find_revocation_lists(entry: TlsEntry) -> list[str]:
 
 
 def _load_pair(context: ssl.SSLContext, entry: TlsEntry) -> None:
-    # Without a password, OpenSSL would wait for the terminal if the key is encrypted.
+    # Pass an empty password, so that an encrypted key fails to load. Otherwise OpenSSL would prompt on the terminal.
     context.load_cert_chain(entry.certificate, entry.key, password="")
 
 
 def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -> None:
-    """Call `failed` with the reason for each failed handshake, which the event loop does not report."""
+    """Call `failed` with the reason whenever a handshake fails. The event loop does not report these failures."""
 
     class WatchedHandshake(ssl.SSLObject):
         def do_handshake(self) -> None:
@@ -108,8 +108,8 @@ def client_context(authorities: Path | None, certificate: Path | None) -> ssl.SS
 def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
     """Build a context for either end of a sequencer connection. Both ends present and pin the venue's certificate.
 
-    Only the venue has the key, so host names are not checked. CAs are not trusted, because they also sign members'
-    certificates. Raises OSError if a file is unreadable or invalid.
+    Only the venue has the certificate's key, so host names need not be checked. The issuing CA is not trusted, because
+    it may also sign members' certificates. Raises OSError if a file is unreadable or invalid.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server_side else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2

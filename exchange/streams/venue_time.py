@@ -15,16 +15,16 @@ from exchange.streams.search import find_first
 TOLERANCE_NS = 2 * SECOND_NS
 """The largest difference at which venue time and the system clock agree."""
 MAX_READING_GAP_NS = 10 * SECOND_NS
-"""The longest gap between two readings of the system clock that counts as elapsed time, rather than as a clock step.
+"""The longest interval between two readings of the system clock that counts as elapsed time.
 
-It matters only while venue time is not following the system clock.
+A longer interval counts as a step of the clock. This matters only while venue time is not following the system clock.
 """
 _SLEW_DIVISOR = 10
 """While venue time is ahead of the system clock, it runs slower by 1/10, so that the system clock catches up."""
 
 
 class VenueClock(msgspec.Struct, array_like=True, gc=False):
-    """Venue `time` as of the last `reading` of the system clock. A new log has the time 0."""
+    """The latest `reading` of the system clock, and the venue `time` at that moment. In a new log, `time` is 0."""
 
     time: LogTimeNs = LogTimeNs(0)
     reading: LogTimeNs = LogTimeNs(0)

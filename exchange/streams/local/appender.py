@@ -1,7 +1,10 @@
 """The appender of one partition: assigns positions and builds blocks. Sans-I/O.
 
-It handles block headers and runs, and never decodes a payload (architecture, streams). All records of a block get the
-sequencing time that is passed to `seal`. A matcher reads no clock, so this is the time that an order's fills report.
+Published runs collect in the partition's open block. To **seal** that block is to close it and encode it. All its
+records get the sequencing time that is passed to `seal`. A matcher reads no clock, so this is the time that an order's
+fills report.
+
+The appender handles block headers and runs, and never decodes a payload (architecture, streams).
 """
 
 import zlib
@@ -47,14 +50,17 @@ class Writer(Protocol):
         """Note that the ends or durable ends of these streams have advanced."""
 
     def notify_wanted(self, appender: "Appender", stream: "Stream") -> None:
-        """Tell the owner that another process wants the stream, so that it can yield it if unused."""
+        """Tell the owner that another process wants the stream. The owner may release the stream if it is unused."""
 
     def fence_out(self, appender: "Appender", stream: "Stream") -> None:
-        """Tell the former owner that the stream has a new one, and drop its further writes to the stream."""
+        """Tell this writer that the stream has a new owner, and drop this writer's further records for the stream."""
 
 
 class AbsorbedRange(NamedTuple):
-    """A range of absorbed records that has not been compared yet. `checksum` is the replica's running CRC at `end`."""
+    """A range of a replica's duplicate records, which has yet to be compared with the records that were appended.
+
+    `checksum` is the running CRC of that replica's payloads up to `end`.
+    """
 
     first: StreamPosition
     end: StreamEnd
@@ -68,11 +74,12 @@ class Stream:
     Ownership:
 
     - `fencing_token` is the owner's token, or 0 if the stream was never owned.
-    - `owned_from` is the partition's end just after the owner's claim. The claim is confirmed once that is durable.
+    - `owned_from` is the partition's end just after the record of the owner's claim. The claim is confirmed once the
+      partition is durable up to there.
     - `yielded` means that the owner has released the stream. It may keep writing until the stream is claimed again.
 
-    `appended` and `absorbed` count records by replica tag. All streams of a group share these counts (see
-    StreamCounts).
+    `appended` and `absorbed` count records by replica tag. Per-member streams, such as all of `orders/*`, share one
+    pair of counts (see StreamCounts).
 
     Detection of replicas that differ (see `_compare`):
 
@@ -215,7 +222,10 @@ class Appender:
         """The partition's end at each commit level. Index 0 is SEQUENCED, and index k is synced by k committers."""
         self.recent = RecentBlocks(recent_bytes, table.end)
         self.latest_blocks: dict[End, SealedBlock] = {}
-        """The parsed blocks since the last progress update, by their end. In-process readers get these, not bytes."""
+        """The blocks that were sealed since the last progress update, by their end position.
+
+        A reader in this process is passed their parsed runs, and so need not decode them.
+        """
         self._streams_limit = streams_limit
         self.appended, self.absorbed = StreamCounts(self.name), StreamCounts(self.name)
         self.streams = [
@@ -231,11 +241,11 @@ class Appender:
 
     @property
     def sequenced(self) -> End:
-        """The end of the last sealed block: the live edge for readers."""
+        """The end of the last sealed block. This is the live edge, because readers do not see the open block."""
         return self.levels[SEQUENCED]
 
     def stream(self, name: str) -> Stream | None:
-        """Return the named stream, or None if it is not bound."""
+        """Return the named stream, or None if it does not exist."""
         return self._by_name.get(name)
 
     def select_streams(self, names: tuple[str, ...] | None) -> list[Stream]:
@@ -243,9 +253,10 @@ class Appender:
         return self.streams if names is None else list(filter(None, map(self.stream, names)))
 
     def bind(self, name: str, now: LogTimeNs, ignore_limit: bool = False) -> Stream | None:
-        """Return the named stream, binding it if necessary, or None if the partition is at its stream limit.
+        """Return the named stream, creating it if necessary. Return None if that would exceed the limit on streams.
 
-        `ignore_limit` bypasses the limit, for the sequencer's own streams.
+        A new stream is bound: a record is appended that gives its name a number. `ignore_limit` bypasses the limit, for
+        the sequencer's own streams.
         """
         stream = self._by_name.get(name)
         if stream is not None:
@@ -317,16 +328,16 @@ class Appender:
         return sealed
 
     def raise_levels(self, others: Sequence[End]) -> None:
-        """Raise the commit levels above 1 from the extra committers' synced ends.
+        """Advance the commit levels above 1, given the end up to which each extra committer has synced this partition.
 
-        Every level includes the sequencer's own disk. Levels never move backwards, even if a disk is later lost.
+        No level passes the end on the sequencer's own disk. Levels never move backwards, even if a disk is later lost.
         """
         own = self.levels[COMMITTED_1]
         for level, end in enumerate(sorted(others, reverse=True), COMMITTED_1 + 1):
             self.levels[level] = max(self.levels[level], min(own, end))
 
     def mark_durable(self, sealed: SealedBlock) -> None:
-        """Advance the durable ends of the partition and its streams past a block that has reached `settle_level`."""
+        """Note that a block is durable: advance the durable ends of the partition and of the block's streams."""
         self.durable = sealed.end
         streams, progressed = self.streams, self.progressed
         for run in sealed.runs:
@@ -345,7 +356,10 @@ class Appender:
             writer.mark_progress(self, streams)
 
     def release_blocks(self) -> None:
-        """Evict durable blocks above the cache limit. Call it after serving the readers, to spare them a disk read."""
+        """Evict durable blocks while the cache is over its limit.
+
+        Call this after serving the readers. Otherwise they might have to read the evicted blocks from disk.
+        """
         self.recent.release(self.durable)
         self.latest_blocks.clear()
 
@@ -353,7 +367,9 @@ class Appender:
 def _record_checksum(stream: Stream, payloads: list[bytes]) -> None:
     """Extend the stream's running CRC over the payloads that a replica is about to append."""
     checksums, first = stream.checksums, stream.end
-    if first not in checksums:  # the first run of this epoch, or the first after an untagged writer
+    # Start a new running CRC if none reaches the stream's end. That is so for the first run of an epoch, and after
+    # records from an untagged writer, which get no checksum.
+    if first not in checksums:
         checksums.clear()
         stream.unverified.clear()
         checksums[first] = 0

@@ -84,7 +84,8 @@ _REOPEN_S = 0.1
 _MAX_OPENING = 256
 """The maximum number of OPEN requests in flight.
 
-A news item opens one stream per member. Without a limit, clock ticks and trades would queue behind all those requests.
+To deliver a news item, a process opens one stream for each member. Without a limit, clock ticks and trades would queue
+behind all those requests.
 """
 _LINGER_S = 2.0
 _BATCH_BYTES = 8 * 1024
@@ -93,9 +94,10 @@ _BATCH_BYTES = 8 * 1024
 Under heavy load, the next process then works in parallel instead of waiting for one large batch.
 """
 _BATCH_BYTES_PER_STREAM = 1024
-"""The minimum bytes in a batch of input, for each stream that the client writes.
+"""The minimum size of a batch of input, in bytes for each stream that the client writes.
 
-If a client with many streams took small batches, each run of its output would have only one record.
+The output for one batch is spread over those streams. If the batch were small, each stream would get a run of only one
+record, which is inefficient.
 """
 _BLOCK = int(FrameType.BLOCK)
 _decode_appended = Decoder(replies.Appended).decode
@@ -195,7 +197,7 @@ class LocalClient(asyncio.Protocol):
         self._task = spawn(self._stay_connected(), self._on_task_failure)
 
     def _on_task_failure(self, error: Exception) -> None:
-        log_failure(error)  # not every user of a client waits for `failed`
+        log_failure(error)  # Log the error as well, because not every user of a client awaits `failed`.
         self.fail(error)
 
     async def close(self) -> None:
@@ -204,14 +206,15 @@ class LocalClient(asyncio.Protocol):
         try:
             if self._task is not None:
                 self._task.cancel()
-                # not `await task`: catching its CancelledError would hide the caller's too
+                # Use `asyncio.wait`, which does not raise the task's CancelledError. With `await self._task` that error
+                # would have to be caught, which would also swallow a cancellation of the caller.
                 await asyncio.wait((self._task,))
             if self._transport is not None:
                 self._flush()
                 self._is_half_closed = True
-                # Half-close the socket. After a full close, the sequencer's next write would fail, and it would discard
-                # our last frames unread. If the sequencer has already closed its end, uvloop raises RuntimeError here,
-                # and macOS OSError.
+                # Close only the sending side of the socket. After a full close, the sequencer's next write would fail,
+                # and the sequencer would discard our last frames unread. Ignore the error that occurs if the sequencer
+                # has disconnected already: RuntimeError on uvloop, or OSError on macOS.
                 with contextlib.suppress(RuntimeError, OSError):
                     if self._transport.can_write_eof():
                         self._transport.write_eof()
@@ -247,7 +250,9 @@ class LocalClient(asyncio.Protocol):
         """
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
-            await former.drain()  # only the former writer can republish its records if the sequencer fails
+            # Before replacing this client's earlier writer of the stream, wait until its records are durable. Only that
+            # writer has them, so no other could republish them after a sequencer crash.
+            await former.drain()
         writer = OwnedWriter(self, partition, stream, acknowledged)
         while True:
             if not self.connected:
@@ -259,7 +264,8 @@ class LocalClient(asyncio.Protocol):
             try:
                 await asyncio.wait((outcome, self._lost), return_when=asyncio.FIRST_COMPLETED)
             except asyncio.CancelledError:
-                outcome.cancel()  # the stream is yielded when the reply arrives
+                # The claim may still succeed. The cancelled future then makes `_on_claim_reply` release the stream.
+                outcome.cancel()
                 raise
             if outcome.done():
                 rejected = outcome.result()
@@ -278,7 +284,7 @@ class LocalClient(asyncio.Protocol):
             self._call_soon(self._flush)
 
     async def wait_for_progress(self) -> None:
-        """Wait until any writer is opened or lost, or its ends advance."""
+        """Wait until any writer opens, loses its stream, or sees its `end` or `durable` advance."""
         if self._progress_waiter is None:
             self._progress_waiter = self._loop.create_future()
         await asyncio.shield(self._progress_waiter)
@@ -424,7 +430,8 @@ class LocalClient(asyncio.Protocol):
         """Handle the sequencer's next frames, and send what the readers have published in response."""
         if self._closing:
             return
-        # Set `_flush_due` so that no flush callback is scheduled. Flushing directly, below, is cheaper.
+        # Pretend that a flush is already scheduled, so that publishing from a handler does not schedule one. This
+        # method flushes directly at its end, which is cheaper than a callback.
         was_flush_due, self._flush_due = self._flush_due, True
         try:
             for kind, body in frames:
@@ -437,14 +444,18 @@ class LocalClient(asyncio.Protocol):
             if self._open_batches:
                 self._end_batches()
         except Exception as error:
-            # A reader error is fatal. The supervisor restarts the process.
+            # An error in handling a frame is fatal to the client. The supervisor restarts the process.
             self.fail(error)
         if self._dirty:
             self._flush()
         self._flush_due = was_flush_due
 
     def _end_batches(self) -> None:
-        """Call each reader's `on_level` once for a whole batch of blocks, so that a decoder's output forms one run."""
+        """End the current batch of blocks: call `on_level` for each reader that has received any.
+
+        A decoder publishes its output in `on_level`. With one call per batch instead of one per block, the output for
+        the whole batch forms one run.
+        """
         batches, self._open_batches, self._batch_bytes = self._open_batches, {}, 0
         for reader in batches.values():
             reader.handler.on_level(reader.block_reader.end)
@@ -536,7 +547,7 @@ class LocalClient(asyncio.Protocol):
             self._send_ignored(number, reader)
 
     def _send_ignored(self, number: int, reader: _Reader) -> None:
-        """Tell the sequencer which streams a reader ignores, so that it can skip blocks that have nothing else."""
+        """Tell the sequencer which streams a reader ignores. It then omits the blocks that have only those streams."""
         ignored = list(reader.block_reader.ignored)[reader.ignored_sent :]
         reader.ignored_sent += len(ignored)
         if ignored and self._transport is not None:
@@ -573,7 +584,8 @@ class LocalClient(asyncio.Protocol):
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted, preempts
-        self._send(control_frame(FrameType.OWN, *fields, ""))  # a sequencer of release 1.5 expects one more field
+        # The empty last field is unused, but a sequencer of release 1.5 requires it.
+        self._send(control_frame(FrameType.OWN, *fields, ""))
 
     def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:
         if isinstance(reply, replies.Failed) and reply.code in _CLAIM_REJECTIONS:
@@ -597,7 +609,8 @@ class LocalClient(asyncio.Protocol):
         self._wake_waiters()
 
     def _mark_lost(self, writer: OwnedWriter) -> None:
-        if not writer.yielded:  # losing a released stream is routine: its session has logged on at another gateway
+        # Do not warn if the stream was released. That loss is routine: the session has logged on at another gateway.
+        if not writer.yielded:
             log.warning("stream lost to another owner", partition=writer.partition, stream=writer.name)
         writer.mark_lost()
         self._wake_waiters()
@@ -646,7 +659,9 @@ class LocalClient(asyncio.Protocol):
 
     def _on_open_reply(self, writer: StreamWriter, reply: replies.Reply) -> None:
         self._opening -= 1
-        self._open_queue.pop(writer, None)  # a new subscription may have queued it again
+        # Remove the writer from the queue. While its OPEN was in flight, `_open_when_subscribed` may have queued it
+        # again.
+        self._open_queue.pop(writer, None)
         if self._open_queue:
             self._open(self._open_queue.popitem(last=False)[0])
         if isinstance(reply, replies.Failed) and reply.code == "writer_alive":
@@ -655,8 +670,8 @@ class LocalClient(asyncio.Protocol):
             return
         opened = _expect(reply, replies.Opened)
         if writer.starts_at_end and opened.durable < opened.end:
-            # Retry until the previous writer's last records are durable. If a crash lost them, there would be a gap
-            # before this writer's first record.
+            # This writer starts at the stream's end, but the previous writer's last records are not durable yet. Retry
+            # until they are. If a crash lost them, there would be a gap before this writer's first record.
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
         writer.opened(opened.stream, opened.end, opened.durable)

@@ -32,7 +32,8 @@ class LocalHistory:
         for directory, loaded in self._logs.items():
             try:
                 load_more(directory, loaded)
-            except LogError:  # a partly written block can look damaged, so retry with a full load
+            # A block that is still being written can look damaged, so retry by loading the log from scratch.
+            except LogError:
                 self._logs[directory] = load_log(directory, loaded.disk)
                 self._catalogs.pop(directory, None)
         self._capture()
@@ -88,7 +89,11 @@ class LocalHistory:
                         yield record
 
     def find_floors(self) -> dict[str, StoredPartition]:
-        """See `MovableHistory`. Retention removes whole segments in order, but spares the command partition."""
+        """Return the state of each partition at the point up to which retention has removed its records.
+
+        Retention processes whole segments in order, so that point is the end of the last processed segment. The command
+        partition is left out, because retention keeps all of it.
+        """
         tables = filter(None, map(_find_last_removed_table, self._logs.values()))
         return {name: floor for name, floor in _describe_partitions(tables).items() if floor.end and name != COMMAND}
 
@@ -113,7 +118,7 @@ class LocalHistory:
 
 
 def _find_last_removed_table(log: LoadedLog) -> LogTable | None:
-    """Return the table as of the end of the last segment from which retention has removed records, if any."""
+    """Find the last segment from which retention has removed records, and return the LogTable at its end, or None."""
     for segment in reversed(log.segments):
         if SegmentBytes(log.disk, segment.path).is_removed:
             if (index := read_index_file(log.disk, segment)) is None:

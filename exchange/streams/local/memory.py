@@ -62,7 +62,7 @@ class MemoryServer:
         peer.connection_made(far)
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        """Queue a callback. It never runs before the caller has returned, so neither end need be reentrant."""
+        """Queue a callback. It runs after the caller has returned, so client and sequencer need not be reentrant."""
         self.queue.append(callback)
         if not self.is_due:
             self.wake()
@@ -73,8 +73,8 @@ class MemoryServer:
         self._loop.call_soon(self._run_queue)
 
     def _run_queue(self) -> None:
-        # This loop cannot starve the event loop. The queue runs dry, because new input and the next part of a long
-        # replay arrive only through the event loop.
+        # Run callbacks until the queue is empty. This cannot starve the event loop, because the callbacks run out of
+        # work: new input, and the next part of a long replay, arrive only through the event loop.
         queue = self.queue
         try:
             while queue or self.on_empty is not None:
@@ -85,12 +85,17 @@ class MemoryServer:
                     on_empty()
         finally:
             self.is_due = False
-            if queue or self.on_empty is not None:  # a callback has raised, which the event loop reports
+            # Work remains only if a callback has raised. The event loop reports the error, and the rest runs later.
+            if queue or self.on_empty is not None:
                 self.wake()
 
 
 class MemoryTransport(asyncio.Transport):
-    """One end of a connection. It never pauses its writer, because the queue is emptied in every iteration."""
+    """One end of an in-memory connection.
+
+    Unlike a socket transport, it never calls `pause_writing`. Frames do not pile up, because the server's queue is
+    emptied in every event loop iteration.
+    """
 
     def __init__(self, server: MemoryServer, receiver: FrameReceiver) -> None:
         super().__init__()
@@ -99,14 +104,16 @@ class MemoryTransport(asyncio.Transport):
         self._received: list[ReceivedFrame] = []
         self._is_paused = False
         self.other: MemoryTransport | None = None
-        """None once either end has closed."""
+        """The transport at the other end, or None once either end has closed."""
 
     def pass_frames(self, frames: Sequence[Frame]) -> None:
         """Send frames to the other end. They are dropped if the connection is closed."""
         other = self.other
         if other is None:
             return
-        if not other._received:  # `call_soon`, inlined because it runs several times for every order
+        # Schedule a delivery, unless earlier frames are already waiting for one. This is `MemoryServer.call_soon`,
+        # inlined because it runs several times for every order.
+        if not other._received:
             self._server.queue.append(other._deliver)
             if not self._server.is_due:
                 self._server.wake()
@@ -127,7 +134,7 @@ class MemoryTransport(asyncio.Transport):
         try:
             self._receiver.frames_received(frames)
         except Exception:
-            self.abort()  # as asyncio does with a socket
+            self.abort()  # close the connection after a receiver's error, as asyncio does with a socket
             raise
 
     def _finish(self) -> None:

@@ -65,7 +65,7 @@ class PendingClaim(NamedTuple):
 
     @property
     def is_durable(self) -> bool:
-        """Whether the claim of the stream's current owner is durable."""
+        """Whether the record of the stream's latest claim is durable."""
         return self.appender.durable >= self.stream.owned_from
 
 

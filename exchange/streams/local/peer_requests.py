@@ -43,12 +43,15 @@ from exchange.streams.local.subscription import ServedSubscription
 from exchange.telemetry.log import logger
 
 _MAX_SUBSCRIPTION = 2**32 - 1
-"""Subscription numbers are encoded in four bytes."""
+"""The highest subscription number. A BLOCK frame encodes the number in four bytes."""
 _READ_BYTES = 64 * 1024
 _READ_SCAN_BYTES = 4 * _READ_BYTES
-"""The most bytes that one READ may scan. Orders wait during the scan, and a session's backlog causes many READs."""
+"""The most bytes that one READ may scan.
+
+It is small because orders wait during each scan, and sending a session's backlog takes many READs.
+"""
 _READ_SCAN_BLOCKS = 100
-"""The most blocks that one READ may return. Small, scattered blocks each need their own disk read."""
+"""The most blocks that one READ may return. This bounds the disk reads when the blocks are small and scattered."""
 log = logger()
 
 
@@ -92,9 +95,9 @@ class PeerWriter:
         self._process = process
         self.publish_count = 0
         self._open_streams: dict[tuple[int, int], _OpenStream] = {}
-        """By partition number and stream number."""
+        """The streams that the client has opened or claimed, by partition number and stream number."""
         self._appended: defaultdict[int, dict[int, StreamEnd]] = defaultdict(dict)
-        """The new ends that await their acknowledgement, by partition number and stream number."""
+        """The stream ends to report in the next APPENDED frames, by partition number and stream number."""
         self._progressed: defaultdict[Appender, dict[Stream, None]] = defaultdict(dict)
 
     @property
@@ -131,9 +134,10 @@ class PeerWriter:
         )
 
     def _bind_for_writing(self, request: int, appender: Appender, stream_name: str) -> Stream:
-        """Return the stream to write, binding it if necessary."""
+        """Check that the client may write a stream, and return the stream, creating it if necessary."""
         length, limit = len(stream_name.encode()), self._sequencer.limits.stream_name_bytes
-        if length > limit:  # checked first, so that no reply or log line repeats the name
+        # Check the length first, because the other errors would put the oversized name in a reply and a log line.
+        if length > limit:
             reason = f"a stream name of {length} bytes exceeds stream_name_bytes {limit}"
             raise RequestFailedError(request, "stream_name_bytes", reason)
         if not self._sequencer.access.may_write(self._process, appender.name, stream_name):
@@ -324,7 +328,8 @@ class PeerReader:
         table = self._sequencer.log.reader.partitions[appender.name]
         cut = table.cut_after(epoch) if epoch else None
         if cut is not None and first is not None and first > cut:
-            # The reader is past the end of its epoch and must rewind before it receives more (architecture, rule 5).
+            # The reader has read records that were lost when its epoch ended. Tell it to rewind, and send it no records
+            # until it subscribes again (architecture, rule 5).
             self._connection.send(reply_frame(FrameType.TRUNCATED, replies.Truncated(request, appender.epoch, cut)))
             return None
         start = appender.sequenced if first is None else first
@@ -348,9 +353,10 @@ class PeerReader:
             sent_position=position,
             interval_ms=interval_ms,
             replica_group=replica_group,
-            # A reader from position 0 is not sent the old binding records. The reply has already named its streams, and
-            # there are many such records: one for every Logon in the venue's history. A reader that resumes at a later
-            # position gets them all. It may have seen earlier bindings, and would report a gap if some were skipped.
+            # Binding records name the streams and their owners, and every Logon in the venue's history has added one.
+            # Leave out the old ones for a reader that starts at position 0, since the reply above has named its
+            # streams. Send them all to a reader that resumes at a later position. That reader may have seen earlier
+            # binding records, and would report a gap if some were left out.
             bindings_from=appender.recent.first if position == 0 else Position(0),
         )
 
@@ -382,9 +388,9 @@ class PeerReader:
     def _stream_blocks(
         self, appender: Appender, stream: Stream, first: StreamPosition, max_records: int
     ) -> tuple[list[bytes], int]:
-        """Return filtered blocks from position `first`, and the stream end they reach.
+        """Return a stream's blocks from position `first`, and the stream position after their last record.
 
-        `max_records` is a soft record limit.
+        The runs of other streams are removed from the blocks. `max_records` is a soft limit.
         """
         wanted = frozenset((stream.number,))
         found: list[bytes] = []
@@ -404,7 +410,8 @@ class PeerReader:
             end = last
             if size >= _READ_BYTES or end >= min(stream.end, first + max_records):
                 break
-            # Bound the scan: the index gets close to the first block, but a sparse stream's others may be far apart.
+            # Stop early if the scan has become expensive, because orders wait for it. The index finds the first block
+            # quickly, but the later blocks of a rarely written stream may be far apart.
             if scanned >= _READ_SCAN_BYTES or len(found) >= _READ_SCAN_BLOCKS or reader.read_cost >= last_cost:
                 break
         return found, end
@@ -423,7 +430,8 @@ class PeerReader:
                 yield block
         except LogError:
             if found:
-                return  # deliver the intact blocks; the next READ gets the error
+                # Reply with the intact blocks that were found so far. The client's next READ then gets the error.
+                return
             raise
         yield from appender.recent.all_of_stream(stream.number)
 

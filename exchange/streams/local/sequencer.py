@@ -1,8 +1,9 @@
 """The sequencer: drives the appenders of its partitions and their shared log, and decides when peers are served.
 
-Each event loop iteration processes input from all peers, seals a few blocks, sends them to readers at the live edge and
-has them written and synced, inline or on the committer thread (decision 10). Once a group is on enough disks, its
-records are durable and delivered to readers at COMMITTED levels.
+In each event loop iteration, the sequencer appends the input of all peers, and seals (closes) the resulting blocks. It
+writes them to the log and sends them to the readers at the live edge. The blocks are then synced as a group, on the
+event loop or on the committer thread (decision 10). Once enough disks have synced a group, its records are durable, and
+go to the readers that wait for a commit level.
 """
 
 import asyncio
@@ -43,9 +44,9 @@ from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDiffere
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10
-"""The number of progress updates after which the lead passes to the other replica.
+"""The number of progress updates after which the two replicas of a decoder swap the roles of lead and standby.
 
-It does not change more often because orders wait while a new lead catches up with its last batch.
+A swap briefly delays orders, because the new lead must first process its last batch. So swaps are kept rare.
 """
 _is_in_memory = attrgetter("subscriber.is_in_memory")
 log = logger()
@@ -70,8 +71,8 @@ class ClientConnection(SubscriberConnection, Protocol):
 class Sequencer:
     """Owns this node's appenders and its repaired log.
 
-    Serve no client before `begun` completes. Until then the new epoch is not durable, so its number could be used again
-    if this disk were lost.
+    Serve no client before `begun` completes. Until then the new epoch is not durable. If this disk were lost, the next
+    start could reuse an epoch number that a client had already seen.
 
     - `committers` are the extra committers.
     - `ticking` lists the partitions whose decoders count clock ticks.
@@ -114,11 +115,12 @@ class Sequencer:
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
-        # Start after the log's last time, or in a merge a new record could sort before another partition's old one.
+        # Start venue time after the latest sequencing time of any partition. Otherwise a new record could get an
+        # earlier time than an old record of another partition, and a merge would put the two in the wrong order.
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}
-        """Each partition's clock: normally `_clock`, but an older one while the partition awaits its ClockAccepted."""
+        """The clock of each partition. All share `_clock`, except while a step is accepted (see `accept_clock`)."""
         self._clock_agreed = True
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0
@@ -168,7 +170,8 @@ class Sequencer:
             if (name in ticking or name in user_partitions) and loss is not None:
                 self._record_loss(appender, loss)
             if name in ticking and appender.end:
-                # Tell the decoders that count clock ticks about the outage, because no ticks were appended during it.
+                # No clock ticks were appended while the sequencer was down. Append an EpochBegan, so that the decoders
+                # that count ticks learn of the outage.
                 self.append_record(
                     appender, self.now(), encode(epochs.EpochBegan(name, appender.epoch, appender.end, ()))
                 )
@@ -248,7 +251,10 @@ class Sequencer:
         return self._clock.advance(self._wall_clock())
 
     def accept_clock(self, appender: Appender) -> None:
-        """Reset a partition's venue time to the system clock. The partition's next record must be a ClockAccepted."""
+        """Reset a partition's venue time to the system clock. The partition's next record must be a ClockAccepted.
+
+        This replaces the shared `_clock`. Each other partition keeps the old clock until it gets its own ClockAccepted.
+        """
         self._seal(appender)
         if self.now() != self._clock.reading:
             self._clock = VenueClock()
@@ -284,9 +290,9 @@ class Sequencer:
         Blocks are written before another process sees them. If the sequencer's process is killed, the blocks then
         survive, and no reader has to rewind.
 
-        Readers in the sequencer's own process would die with it, so they need no such protection. With
-        `may_defer_write`, if only they are waiting, they are served without a write. An order and the records that it
-        causes then share one write, at the latest when the memory queue is empty.
+        Readers in the sequencer's own process would die with it, so they need no such protection. If they are
+        the only ones waiting, `may_defer_write` lets them be served before the write. The write follows at the latest
+        when the MemoryServer's queue is empty. An order and the records that it causes then share one write.
         """
         self._flush_due = False
         if self.failed is not None:
@@ -311,9 +317,9 @@ class Sequencer:
             serve(readers)
         for peer in acknowledged:
             peer.write_queued()
-        # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
-        # waiting for these blocks to commit, leave them for a later sync. An order thus shares one sync with its
-        # records on the trade tape.
+        # Sync only after delivering the blocks, so that readers at the live edge work in parallel with the disk. If no
+        # reader or claim is waiting for these blocks to commit, leave them for a later sync. For example, an order's
+        # block waits for the matcher's output, and one sync covers both.
         if self._awaited and self._unsynced:
             self._commit()
 
@@ -347,7 +353,7 @@ class Sequencer:
         self._reconnects.mark_reconnected(process, self._loop.time())
 
     def owner_may_reconnect(self, process: str, partition: str, stream: str) -> bool:
-        """Return whether the stream may be owned by another process that has not reconnected since the start."""
+        """Return whether to keep a stream for a previous owner that may still reconnect after the sequencer's start."""
         return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
     def add_claim(self, claim: PendingClaim) -> None:
@@ -366,7 +372,8 @@ class Sequencer:
 
     def _on_committed(self, outcome: Committed | OSError) -> None:
         if isinstance(outcome, OSError):
-            if self.failed is None:  # a write after the failed sync may already have reported it
+            # Fail only once. A write that followed the failed sync may have reported the same error already.
+            if self.failed is None:
                 self._fail(outcome)
             return
         self._sync_ns.append(outcome.sync_ns)
@@ -377,8 +384,8 @@ class Sequencer:
             self._blocks_not_durable.append(block)
             appender.levels[COMMITTED_1] = sealed.end
             synced[appender] = None
-        # No progress update is scheduled, and the last one was sent before this sync ended. Send another at once,
-        # because writers are waiting to learn their durable ends.
+        # Writers learn from a progress update that their records are durable. If no update is scheduled, the last one
+        # went out before this sync ended, so send another at once.
         if not self._progress_due:
             self._progress_due = True
             self._loop.call_soon(self._send_progress)
@@ -439,7 +446,8 @@ class Sequencer:
         """Do the work that no order waits for: sync the rest of the log, serve standbys and notify writers."""
         if self.failed is None:
             self._commit()
-        self._progress_due = False  # cleared after the commit, or an inline commit would schedule another update
+        # Clear the flag only after the commit. An inline commit that found it clear would schedule another update.
+        self._progress_due = False
         self._progress_updates += 1
         self._report_clock()
         self.subscriptions.start_turn(self._progress_updates // _UPDATES_PER_TURN)
@@ -452,7 +460,7 @@ class Sequencer:
             appender.release_blocks()
 
     def _fail(self, error: OSError) -> None:
-        """Stop appending after a log failure. Keep serving readers and status until disk space is available."""
+        """Stop appending after a log failure. Serve readers and status until the disk has free space, then exit."""
         self.failed = _reason(error)
         log.error("log failed, appending stopped", reason=self.failed, bytes_not_durable=self._bytes_not_durable)
         for peer in self.peers:
@@ -490,7 +498,7 @@ class Sequencer:
     def request_rejected(self, code: str, reason: str, process: str | None) -> None:
         """Count and log a request that was answered with FAILED."""
         self.rejected_requests += 1
-        # These two are routine and retried fifty times a second, so they are not logged.
+        # Do not log HELD and RETURNING. They are routine, and the claimant retries fifty times a second.
         if code not in (ClaimRejectReason.HELD, ClaimRejectReason.RETURNING):
             log.warning("request rejected", peer=process, code=code, reason=reason)
 
@@ -510,7 +518,8 @@ class Sequencer:
 
     def status(self) -> SequencerStatus:
         """Return the document for the status socket."""
-        for clock in self._clocks.values():  # an idle sequencer does not read the system clock otherwise
+        # Advance the clocks here. An idle sequencer does not read the system clock, so the status would show old times.
+        for clock in self._clocks.values():
             clock.advance(self._wall_clock())
         syncs = sorted(self._sync_ns)
         free_bytes, disk_error = self._check_free_space()

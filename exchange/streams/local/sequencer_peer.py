@@ -41,7 +41,7 @@ from exchange.streams.local.subscription import ServedSubscription, take_level_u
 
 HELLO_S = 5.0
 _DELIVERY_BUDGET_BYTES = 512 * 1024
-"""Bytes that one subscription may scan per event loop iteration. This delays other peers by 2 to 3 ms."""
+"""The bytes that one subscription may scan per event loop iteration. Scanning them delays other peers by 2 to 3 ms."""
 MAX_WAITING_READS = 100_000
 """The most READ requests that one peer may have queued. A peer that sends more is disconnected."""
 
@@ -64,7 +64,10 @@ class Peer(asyncio.Protocol):
         self._subscriptions: dict[int, ServedSubscription] = {}
         self._waiting_reads: deque[bytes] = deque()
         self._turn_cost = 0
-        """The `read_cost` of this peer's READs since they were last paused. At TURN_COST, further READs are queued."""
+        """How much of the log this peer's READs have read since their last pause, in bytes (see `LogReader.read_cost`).
+
+        Once it reaches TURN_COST, further READs are queued for a later event loop iteration.
+        """
         self._hello_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -89,14 +92,17 @@ class Peer(asyncio.Protocol):
         if self._writer is not None:
             self._writer.close()
         self._unsubscribe()
-        self._writer, self._handlers = None, {}  # they refer to this peer, and garbage collection is disabled
+        # Break the reference cycles through the writer and the handlers, because garbage collection is disabled.
+        self._writer, self._handlers = None, {}
 
     def _unsubscribe(self) -> None:
         self._waiting_reads.clear()
         ended, self._subscriptions = self._subscriptions.values(), {}
         for subscription in ended:
             self._sequencer.subscriptions.remove(subscription)
-        if any(subscription.replica_group for subscription in ended):  # a standby may have become the lead
+        # If this peer was a lead replica, a standby has taken over. Send the replicas their pending blocks without
+        # waiting for the next progress update.
+        if any(subscription.replica_group for subscription in ended):
             asyncio.get_running_loop().call_soon(self._sequencer.subscriptions.serve_replicas)
 
     def pause_writing(self) -> None:
@@ -144,7 +150,8 @@ class Peer(asyncio.Protocol):
     def _drop_silent(self) -> None:
         """Disconnect a peer that has not sent HELLO in time.
 
-        REJECTED is not sent, because a client treats it as fatal. The client or the sequencer may only have been busy.
+        The client or the sequencer may only have been busy, so the client should reconnect. REJECTED is therefore not
+        sent, because a client treats it as fatal.
         """
         if self._transport is not None and not self._transport.is_closing():
             self._sequencer.peer_rejected("timed out waiting for HELLO", self.process)
@@ -239,10 +246,12 @@ class Peer(asyncio.Protocol):
     def _on_leave_group(self, body: bytes) -> None:
         """Take a subscription out of its replica group. If it was the lead, a standby replaces it."""
         (number,) = typed_fields(body, int)
-        self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
+        # Write the pending blocks first, because this method sends blocks to replicas. A process other than the
+        # sequencer's must never receive a block that is not yet written.
+        self._sequencer.flush()
         subscription = self._subscriptions.get(number)
         if subscription is None:
-            return  # a reader that must rewind has no subscription until it subscribes again
+            return  # The reader was told to rewind, and has not subscribed again yet. There is no group to leave.
         table = self._sequencer.subscriptions
         table.remove(subscription)
         subscription.replica_group = ""
@@ -295,7 +304,9 @@ class Peer(asyncio.Protocol):
             return False
         self._queued += frames
         if subscription.deferred:
-            self.write_queued()  # write now, so that a full socket pauses the peer's other subscriptions too
+            # The subscription has more to send. Write now, before the peer's other subscriptions queue their blocks, so
+            # that they are paused too if this fills the socket.
+            self.write_queued()
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
         elif frames and subscription.interval_ms:
             self._wait_for_interval(subscription)
@@ -309,7 +320,8 @@ class Peer(asyncio.Protocol):
 
     def _end_interval(self, subscription: ServedSubscription) -> None:
         subscription.awaits_interval = False
-        if not self._sequencer.subscriptions.is_standby(subscription):  # a standby waits for the next progress update
+        # Resume at once, unless this is a standby replica. A standby gets its blocks with the next progress update.
+        if not self._sequencer.subscriptions.is_standby(subscription):
             self._resume_delivery(subscription)
 
     def _resume_delivery(self, subscription: ServedSubscription) -> None:
@@ -320,7 +332,7 @@ class Peer(asyncio.Protocol):
     def send_progress(self) -> None:
         """Send a progress update: any blocks not sent yet, the ends of the streams this peer writes, and the levels."""
         if self._writer is None or self._paused:
-            return  # a paused peer is updated when it resumes
+            return  # `resume_writing` sends the update once a full socket has drained
         behind = [
             each
             for each in self._subscriptions.values()
@@ -329,12 +341,13 @@ class Peer(asyncio.Protocol):
         # Send the blocks before the durable ends. Otherwise a standby would learn that the lead's copy of its output is
         # already durable, and would not publish its own. The two replicas would then never be compared.
         for subscription in behind:
-            # After a failed write, do not send blocks that are only sequenced. They may be missing from the log, so
-            # their reader would have to rewind after the restart.
+            # After a failed write, send nothing more to readers at level SEQUENCED. The latest blocks may be missing
+            # from the log, and a reader that had received them would have to rewind after the restart.
             if subscription.level != SEQUENCED or self._sequencer.failed is None:
                 self.queue_blocks(subscription)
         self._queued += self._writer.take_progress()
-        if behind and self._subscriptions:  # a failed delivery ends all subscriptions
+        # Check `_subscriptions` again. If a delivery failed above, the peer was rejected and has none left.
+        if behind and self._subscriptions:
             self._queued += take_level_updates(behind)
         self.write_queued()
 

@@ -22,7 +22,7 @@ _RUN_RECORDS = 4096
 
 
 class LostRecordsError(AssertionError):
-    """A stream ends below the durable end reported to this writer: the log has lost durable records."""
+    """The log has lost durable records: a stream is shorter than the durable end that this writer was told earlier."""
 
 
 class WriterConnection(Protocol):
@@ -39,7 +39,7 @@ class WriterConnection(Protocol):
         """Send all unsent runs, then a YIELD for the writer's stream."""
 
     async def wait_for_progress(self) -> None:
-        """Wait until any writer is opened or lost, or its ends advance."""
+        """Wait until any writer opens, loses its stream, or sees its `end` or `durable` advance."""
 
 
 class StreamWriter(Publication):
@@ -92,7 +92,7 @@ class StreamWriter(Publication):
 
     @property
     def starts_at_end(self) -> bool:
-        """Whether the next open determines this writer's start position."""
+        """Whether this writer has no position yet, and will start wherever the stream ends when it is opened."""
         return self._from_end
 
     def continue_from(self, position: StreamPosition) -> None:
@@ -109,7 +109,11 @@ class StreamWriter(Publication):
         self.retained_bytes = 0
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Stage the next records, unless the stream is lost. Send nothing if all their positions are durable."""
+        """Stage the next records, unless another owner has taken the stream.
+
+        They are not sent if the stream already has durable records at all their positions, as during a decoder's
+        replay.
+        """
         if self.lost or not payloads:
             return
         assert not self._from_end, "staged before the end was known"
@@ -130,7 +134,7 @@ class StreamWriter(Publication):
             connection.schedule_flush(self, size)
 
     async def wait_for_progress(self) -> None:
-        """Wait until any writer on the connection is opened or lost, or its ends advance."""
+        """Wait until any writer on the connection opens, loses its stream, or sees its `end` or `durable` advance."""
         await self._connection.wait_for_progress()
 
     def take_unsent(self) -> list[Run]:
@@ -154,7 +158,9 @@ class StreamWriter(Publication):
             )
         self.number, self.is_open = number, True
         if self._identical_records and self._retained and self._retained[0][2].first > end:
-            self._retained.clear()  # resending would leave a gap, and the next clock tick makes up for these
+            # The stream now ends before the first retained clock tick, so resending would leave a gap. Drop the
+            # retained ticks. The next tick makes up for them.
+            self._retained.clear()
             self.retained_bytes = 0
         if self._from_end:
             self._from_end = False
@@ -229,6 +235,6 @@ class OwnedWriter(StreamWriter):
 
 
 def _republish(run: Run, number: int, end: StreamEnd) -> Run:
-    """Return the part of a run from `end` on, for the stream's number in this connection."""
+    """Return the part of a run from stream position `end` on, with its stream number set to `number`."""
     skip = max(0, end - run.first)
     return Run(number, StreamPosition(run.first + skip), run.event_time, run.payloads[skip:])

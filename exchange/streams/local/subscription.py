@@ -16,9 +16,9 @@ from exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, 
 from exchange.streams.local.storage.log_reader import TURN_COST, LogReader
 
 _NOT_PARSED = frozenset({BINDING_NUMBER})
-"""A placeholder for the streams of a block from the log, which avoids parsing the block.
+"""The value of `DeliveryBlock.streams` for a block that was read from the log. Finding its real streams needs parsing.
 
-No reader ignores the binding stream, so a block with this placeholder is always sent as it is.
+The value names only the binding stream, which every reader wants. The block is therefore always sent as it is.
 """
 
 
@@ -47,8 +47,8 @@ class ServedSubscription:
     Recent blocks come from memory, and older ones from the log. Blocks with no selected records are skipped, and the
     next BLOCK or LEVELS frame tells the reader of the skipped positions.
 
-    `next` is the next position to examine. `sent_position` is how far the reader has been told, which lags behind
-    `next` after skipped blocks.
+    `next` is the next position to examine. `sent_position` is the position up to which the reader has been sent
+    blocks or told of skipped ones. It lags behind `next` while the latest blocks have been skipped.
     """
 
     subscriber: SubscriberConnection
@@ -62,9 +62,9 @@ class ServedSubscription:
     """The delivery interval, or 0 to deliver each block as soon as it reaches the level."""
     replica_group: str = ""
     bindings_from: Position = Position(0)
-    """The position below which binding records are left out, for a reader that lists its streams.
+    """The position from which the reader is sent binding records, which name the streams and their owners.
 
-    It does not apply if the list includes the binding stream.
+    It applies only to a reader that lists its streams, and whose list does not include the binding stream.
     """
     sent_level_end: End = End(0)
     deferred: bool = False
@@ -110,7 +110,9 @@ class ServedSubscription:
                 blocks = [self._next_log_block(log)]
             else:
                 break
-            for block in blocks:  # a level never ends within a block, so the first block is always below `end`
+            # A level never ends inside a block. So the first block always fits below `end`, and the outer loop
+            # advances.
+            for block in blocks:
                 if block.end > end or budget <= 0:
                     break
                 self.next = Position(block.end)
@@ -131,7 +133,9 @@ class ServedSubscription:
 
     def _next_log_block(self, log: LogReader) -> DeliveryBlock:
         block = None if self._log_blocks is None else next(self._log_blocks, None)
-        if block is None:  # start a new iterator, because each stops where the log ended when it was created
+        # Start a new iterator if the last one is exhausted. An iterator stops where the log ended when it was created,
+        # and the log may have grown since.
+        if block is None:
             self._log_blocks = (
                 self._from_log(log) if self.streams is None else self._streams_from_log(log, self.streams)
             )
@@ -143,7 +147,8 @@ class ServedSubscription:
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the blocks of the named streams from the log.
 
-        The last block is empty. It moves the position on to where this read stops, normally the start of the cache.
+        The read normally stops where the cache of recent blocks begins. A final empty block advances the subscription
+        to the position at which it stops.
         """
         stop = min(self.appender.recent.first, self.appender.levels[self.level])
         wanted = self._find_numbers(names)
@@ -168,7 +173,8 @@ class ServedSubscription:
                 yield _skip_to(self.next)
                 continue
             header, data = step
-            # Detect a gap in the log here. The reader would mistake it for positions that were skipped on purpose.
+            # Raise if positions are missing from the log, other than a lost range. The reader could not detect this
+            # itself, because it would assume that the sequencer had skipped them on purpose.
             if header.first > position and header.first > log.table.skip_lost(self.appender.number, position):
                 raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
             position = header.end
@@ -186,16 +192,17 @@ class ServedSubscription:
 def _skip_to(position: int) -> DeliveryBlock:
     """Return an empty block that moves the subscription to `position` without sending anything.
 
-    With the current position, it only gives `next_frames` a chance to check its budget.
+    If the subscription is already at `position`, the block only returns control to `next_frames`, which can then pause
+    a long read.
     """
     return DeliveryBlock(b"", End(position), frozenset())
 
 
 def take_level_updates(subscriptions: Iterable[ServedSubscription]) -> list[bytes]:
-    """Return a LEVELS frame for the subscriptions whose progress the reader does not know yet, or an empty list.
+    """Return a LEVELS frame with the progress that a reader has not been told yet, or an empty list if there is none.
 
-    A reader normally learns its position and its level's end from the blocks that it receives. It needs this frame if
-    its socket was full, or if the latest blocks were all skipped.
+    A reader normally learns from its blocks how far it has read, and how far the partition has reached at its level. It
+    needs this frame if it has not been sent the latest blocks, because its socket was full or they were all skipped.
     """
     updates: list[replies.LevelUpdate] = []
     for each in subscriptions:
@@ -288,7 +295,7 @@ class SubscriptionTable:
             self._start_serving(group.lead)
 
     def is_standby(self, subscription: ServedSubscription) -> bool:
-        """Return whether another subscription leads this one's replica group."""
+        """Return whether a subscription is in a replica group, and is not its lead."""
         group = self._groups.get((subscription.appender, subscription.level, subscription.replica_group))
         return group is not None and group.lead is not subscription
 
@@ -306,7 +313,8 @@ class SubscriptionTable:
         appender = subscription.appender
         self._served[appender].append(subscription)
         self._readers[appender].clear()
-        # `announce` covers only future blocks. Earlier blocks may still await their commit, so wait for those too.
+        # `announce` registers the subscription only for blocks that are sealed from now on. Earlier blocks may still
+        # await their commit, so register it for those here.
         if subscription.level != SEQUENCED:
             self._awaiting_commit[subscription] = appender.sequenced
 
@@ -322,7 +330,7 @@ class SubscriptionTable:
         self._readers[subscription.appender].clear()
 
     def announce(self, appender: Appender, sealed: SealedBlock) -> bool:
-        """Note which subscriptions need a new block. Return whether any of them waits for its commit."""
+        """Note which subscriptions want a new block. Return whether any of them waits for the block to be committed."""
         readers, is_awaited = self._readers[appender], False
         for number in sealed.streams:
             if number not in readers:

@@ -21,20 +21,20 @@ from exchange.streams.api import ReadGapError, ReadRun
 FORMAT_VERSION = 1
 BINDING_STREAM = "streams"
 BINDING_NUMBER = 0
-"""Stream 0 of every partition holds the records that bind stream numbers to names."""
+"""The name and number of the binding stream, which every partition has. Its records assign numbers to stream names."""
 
 MOVED_FORMAT, MOVED_EPOCH = 2, Epoch(0)
 """The format version and the epoch that mark a block as copied from another log by a move (decision 275).
 
-The source log numbered its streams differently, so the copied records of stream 0 must not be used to bind streams. The
-move binds the streams with separate blocks, which have this epoch and no records.
+The source log numbered its streams differently. The binding records that were copied from it therefore have the wrong
+numbers, and must be ignored. The move assigns the new numbers in separate blocks, which have this epoch and no records.
 """
 
 MAGIC = b"ORDB"
 _HEADER = struct.Struct("<4sBxHIQqIIQI")
 HEADER_SIZE = _HEADER.size
 _HEADER_OUTLINE = struct.Struct("<4s2xH24xI")
-"""The magic number, the partition and the body size."""
+"""A block header's layout with only three fields: the magic number, the partition and the body size."""
 _CRC_OFFSET = HEADER_SIZE - 4
 _HEADER_FIELDS = struct.Struct(_HEADER.format[:-1])
 _CRC = struct.Struct("<I")
@@ -219,14 +219,14 @@ class BlockReader:
         self._names: dict[int, str] = {}
         self._ends: dict[int, int] = {}
         self.ignored: dict[int, None] = {}
-        """The numbers of the streams that `wants` has declined since the subscription was last confirmed."""
+        """The numbers of the streams that `wants` has declined. It is rebuilt whenever the reader subscribes again."""
         self._register_stream(BINDING_NUMBER, BINDING_STREAM)
 
     def on_subscribed(self, epoch: Epoch, start: Position, streams: Sequence[tuple[int, str, StreamEnd]]) -> None:
-        """Apply the subscription reply: read from `start` in `epoch`, with the streams bound so far.
+        """Apply the subscription reply: read from `start` in `epoch`. `streams` are the streams that exist so far.
 
-        The reader keeps this epoch even while it reads blocks of earlier epochs. Those blocks have survived into this
-        epoch, so they can be lost only when this epoch ends.
+        `self.epoch` stays at `epoch` even while the reader receives blocks of earlier epochs. It serves to detect lost
+        records after a restart, and blocks that have survived into `epoch` can be lost only when `epoch` ends.
         """
         self.epoch = epoch
         self.end, self.has_position = End(start), True
@@ -241,7 +241,7 @@ class BlockReader:
             self.ignored[number] = None
 
     def skip_range(self, since: Position, end: Position) -> None:
-        """Skip the positions from `since` to `end`. Raises ReadGapError if that leaves a gap before `since`."""
+        """Skip the positions from `since` to `end`. Raises ReadGapError if the reader has not reached `since` yet."""
         if since > self.end:
             raise self._build_gap_error(since)
         self.end = max(self.end, End(end))
@@ -250,9 +250,10 @@ class BlockReader:
         return ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.end}")
 
     def read(self, header: BlockHeader, runs: list[Run], since: Position) -> list[ReadRun]:
-        """Return the selected runs of the next block. The sequencer has skipped the positions from `since` up to it.
+        """Return the selected runs of the next block.
 
-        Raises ReadGapError if the block or one of its runs is out of sequence.
+        The sequencer has skipped the positions between `since` and the start of the block. Raises ReadGapError if the
+        block or one of its runs is out of sequence.
         """
         if since > self.end:
             raise self._build_gap_error(since)

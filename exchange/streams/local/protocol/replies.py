@@ -21,7 +21,7 @@ class Greeting(Body):
 
 
 class HostedPartition(Body):
-    """A partition's number in other frames, and its current epoch."""
+    """The number by which frames refer to a partition, and the partition's current epoch."""
 
     number: int
     epoch: Epoch
@@ -72,7 +72,7 @@ class LevelUpdates(Body):
 
 
 class OwnerNotice(Body):
-    """FENCED_OUT and WANTED: another process has claimed the client's stream, or has tried to."""
+    """Another process has taken the client's stream (FENCED_OUT), or has tried to and was rejected (WANTED)."""
 
     partition: int
     stream: int
@@ -102,7 +102,7 @@ class Failed(Reply):
 
 
 class Opened(Reply):
-    """OPENED: the reply to OPEN or, with a fencing token, to OWN."""
+    """OPENED: the reply to OPEN or OWN. Only the reply to OWN has a fencing token."""
 
     stream: int
     end: StreamEnd
@@ -119,7 +119,10 @@ class Subscribed(Reply):
 
 
 class Truncated(Reply):
-    """TRUNCATED: the subscriber has read past `cut`, where its epoch ended. It must resubscribe in the new `epoch`."""
+    """TRUNCATED: the records from position `cut` on were lost, and the subscriber had already read some of them.
+
+    It must rewind, and subscribe again in the new `epoch`.
+    """
 
     epoch: Epoch
     cut: Position

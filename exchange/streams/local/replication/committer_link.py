@@ -59,8 +59,9 @@ class CommitterLink(asyncio.Protocol):
 
     `log_state` describes the committer's log when it connected, and is None while disconnected.
 
-    `end` is the log offset up to which the committer has synced, and `ends` is the same as a position for each
-    partition number. Both keep their values after a disconnect, because the data is still on the committer's disk.
+    `end` is the log offset up to which the committer has synced. `ends` has the position up to which it has synced each
+    partition, by partition number. Both keep their values after a disconnect, because the data is still on the
+    committer's disk.
     """
 
     def __init__(self, name: str, path: Path, limits: StreamLimits) -> None:
@@ -193,7 +194,9 @@ class CommitterLink(asyncio.Protocol):
             self._reject(f"its log {conflict}; keep it, and act now, or the next start refuses ({DISAGREEING_LOGS})")
             return
         self._next = shared_end(own, log_state)
-        self.ends = {}  # the committer's disk may have been replaced, so wait for its next SYNCED
+        # Forget how far the committer had synced each partition, because its disk may have been replaced. Its next
+        # SYNCED frame gives the current ends.
+        self.ends = {}
         self._followed = True
         self.reason = ""
         log.info(

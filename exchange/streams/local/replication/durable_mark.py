@@ -35,14 +35,14 @@ class DurableMark(NamedTuple):
     end: int = 0
 
     def is_reached_by(self, replica: LogState) -> bool:
-        """Return whether a replica of the log has everything up to the mark."""
+        """Return whether a replica of the log has everything that was durable when the mark file was written."""
         if self.start is None:
             return bool(replica.starts)
         return self.start in replica.starts and replica.end >= self.end
 
 
 def load_mark(disk: Disk, path: Path) -> DurableMark | None:
-    """Return the mark, or None if no sequencer has left one. Raises OSError."""
+    """Read the durable mark from its file. Return None if no sequencer has written one. Raises OSError."""
     try:
         data = disk.read(path)
     except FileNotFoundError:
@@ -55,7 +55,7 @@ def load_mark(disk: Disk, path: Path) -> DurableMark | None:
 
 
 def save_empty_mark(disk: Disk, path: Path) -> None:
-    """Durably write an empty mark, which shows only that a log has existed. Raises OSError."""
+    """Durably write an empty mark file, which shows only that a log has existed. Raises OSError."""
     write_file(disk, path, b"")
     disk.sync_directory(path.parent)
 
@@ -64,7 +64,7 @@ class MarkKeeper:
     """Updates the durable mark while a sequencer runs. `read_durable` returns the durable end as a log offset."""
 
     def __init__(self, disk: Disk, path: Path, start: SequencerStart, read_durable: Callable[[], int]) -> None:
-        """Write the first mark durably. The sequencer's start-up records must be durable already. Raises OSError."""
+        """Write the mark file durably. The sequencer's start-up records must be durable already. Raises OSError."""
         self._disk = disk
         self._path = path
         self._start = start
@@ -74,16 +74,18 @@ class MarkKeeper:
         disk.sync_directory(path.parent)
 
     async def run(self) -> None:
-        """Update the mark periodically until cancelled."""
+        """Update the mark file periodically until cancelled."""
         while True:
             await asyncio.sleep(_INTERVAL_S)
             self.update()
 
     def update(self) -> None:
-        """Move the mark to the durable end."""
+        """Write the log's durable end to the mark file, if it has advanced."""
         if (durable := self._read_durable()) > self._end:
             self._end = durable
-            with suppress(OSError):  # the old mark is still valid, and the log's own writes report a broken disk
+            # Ignore a failed write. The file's old value is still valid, and if the disk is broken, the writes to the
+            # log will report that.
+            with suppress(OSError):
                 self._disk.overwrite(self._path, 0, self._encode())
 
     def _encode(self) -> bytes:

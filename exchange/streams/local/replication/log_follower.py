@@ -28,9 +28,9 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import CommitterStatus, FollowerStatus
 
 UNSYNCED_BYTES = 2 * 1024 * 1024
-"""The unsynced bytes above which the committer stops reading from the sequencer.
+"""The number of unsynced bytes above which the committer stops reading from the sequencer.
 
-This keeps each sync short. The sequencer sees progress only when a sync ends.
+This keeps each sync short, which matters because the committer reports its progress only when a sync ends.
 """
 log = logger()
 
@@ -81,7 +81,8 @@ class LogFollower:
             truncate_stale_tail(self._disk, self.log.directory, offset)
             self._open()
         self._target_offset = target_offset
-        # Store the ID only now: FOLLOW shows that the sequencer has accepted this log as its venue's.
+        # Store the venue's ID now, and not at start-up. Only the sequencer's FOLLOW request shows that this log belongs
+        # to the venue.
         self.log.set_venue_id(self._venue_id)
         if self.log.end == 0 or not self.log.log_state.complete:
             self.log.mark_incomplete()

@@ -58,7 +58,7 @@ from exchange.telemetry.log import logger
 CHECK_COMMITTER = "check its disk and its errors"
 _ACCEPTED_LOSS = "loss-accepted.json"
 _OWN = ""
-"""Stands for the local log among the names of the committers."""
+"""The name that stands for the sequencer's own log, where logs are listed by committer name."""
 log = logger()
 
 
@@ -82,7 +82,7 @@ class ExpectedLog:
         return explain_other_venue(name, self.venue_id, replica.venue_id, derived)
 
     def is_met_by(self, replica: LogState) -> bool:
-        """Return whether a replica of the log reaches the durable mark, if there is a mark."""
+        """Return whether a replica of the log has everything that the durable mark covers. True if there is no mark."""
         return self.mark is None or self.mark.is_reached_by(replica)
 
     def explain_loss(self, own: LogState) -> str:
@@ -91,7 +91,8 @@ class ExpectedLog:
             return "is missing"
         if not own.complete or not self.is_met_by(own):
             return "has lost its end, or has been replaced"
-        # The first start writes the mark before it deletes its permit to create a log, so one of them must exist.
+        # A new venue has a permit file, which allows it to create a log. Its first start writes the durable mark, and
+        # only then deletes the permit. So if neither file exists, a file has been lost.
         if self.mark is None and not self.may_be_new:
             return f"may be an incomplete copy, because the file {MARK_FILE} is missing"
         return ""
@@ -179,7 +180,8 @@ def _has_quorum(replies: Mapping[str, LogState], committers: int, settle_level: 
     replicas = {name: replica for name, replica in replies.items() if replica.starts and replica.complete}
     if not replicas:
         return False
-    # The records were written under the `settle_level` of the last start, which may be lower than the configured one.
+    # Use the `settle_level` of the last sequencer start if it is lower than the configured one. The records were
+    # written under that level, so fewer committers are guaranteed to have each of them.
     promised = min(settle_level, replicas[latest(replicas)].starts[-1].settle_level)
     return len(replicas) > committers + 1 - promised
 
@@ -207,8 +209,9 @@ async def repair(
         check_sealed_segments(repaired.reader)
         source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
         repaired.set_venue_id(expected.venue_id)
-        # Do not mark an intact log as incomplete while it copies a committer's extra blocks. If the copy were
-        # interrupted, the next start would mistake an ordinary crash for a loss of data.
+        # Mark the log as incomplete only if it has lost records, and not if it merely copies a committer's extra
+        # blocks. Otherwise, if that copy were interrupted, the next start would mistake an ordinary crash for a loss of
+        # data.
         is_replaced = source is not None and expected.explain_loss(own)
         if is_replaced or not own.complete:
             repaired.mark_incomplete()
@@ -312,7 +315,8 @@ class AcceptedLoss:
     def min_epoch(self) -> int:
         """An epoch number that is higher than that of any lost epoch.
 
-        It is the Unix time in seconds. Each start adds one to the epoch, and starts are less frequent than seconds.
+        It is the Unix time in seconds. Each sequencer start adds one to the epoch, and there is less than one start per
+        second, so no earlier epoch can have reached this number.
         """
         return self.at // SECOND_NS
 
@@ -361,6 +365,9 @@ def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None
 
 
 def delete_accepted_loss(data_dir: Path, disk: Disk = DISK) -> None:
-    """Delete the file of an accepted loss once its record is durable, so that it cannot apply to a later loss."""
+    """Delete the file of an accepted loss, so that it cannot also authorize a later loss.
+
+    Call this once the record of the acceptance is durable.
+    """
     disk.remove(data_dir / _ACCEPTED_LOSS)
     disk.sync_directory(data_dir)

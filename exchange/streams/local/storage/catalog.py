@@ -35,8 +35,9 @@ class Catalog(msgspec.Struct, forbid_unknown_fields=True):
 
     def lists(self, partition_name: str, stream_name: str) -> bool:
         """Return whether the catalog covers a stream. A covered stream may have no entries."""
-        # Exclude the session partition. A journal is named after its session, so it could match a pattern such as
-        # `operator` by accident. Retention removes journals, which would make their entries stale.
+        # Never cover the session partition. Its journals are named after their sessions, so one could match a pattern
+        # such as `operator` by accident. Retention removes old journal records, and the catalog would still point to
+        # them.
         return partition_name != SESSION and matches_any(stream_name, self.patterns)
 
     def add(self, index: SegmentIndex, streams: Iterable[StreamKey]) -> None:

@@ -21,9 +21,10 @@ log = logger()
 
 
 class _Prefix(msgspec.Struct):
-    """Identifies the part of a log below the offset `end`, by the sequencer starts in it.
+    """A fingerprint of a log's first `end` bytes: the sequencer starts that are recorded in them.
 
-    If the log is truncated below `end` and then grows again, it has a new start there, so the prefix differs.
+    Suppose that the log is truncated below `end` and then grows again. The new part begins with a new sequencer start,
+    so the fingerprint changes.
     """
 
     end: int
@@ -84,7 +85,8 @@ class CatalogKeeper:
     async def update(self) -> None:
         """Add the sealed segments that the catalog lacks, and save it.
 
-        A failure only degrades health. Reads still work, because they use the segments' own indexes beyond the catalog.
+        A failure only degrades health. Reads still work: for a segment that the catalog lacks, they use the segment's
+        own index.
         """
         catalog = self._reader.catalog
         if self._saved_segments == self._reader.last_written:

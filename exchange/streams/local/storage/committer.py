@@ -107,7 +107,7 @@ class Committer:
         """Finish the queued jobs, remove the preallocated space and close the segment."""
         self._worker.finish()
         if self._failed is None:
-            with suppress(OSError):  # the next start removes the zeros otherwise
+            with suppress(OSError):  # if this fails, the next start removes the preallocated zeros
                 self._trim()
         self._disk.close(self._descriptor)
 
@@ -151,7 +151,8 @@ class Committer:
     def _append(self, blocks: Sequence[bytes]) -> None:
         size = write_all(self._disk, self._descriptor, blocks)
         self._preallocated = max(0, self._preallocated - size)
-        if not self._preallocated and size < _PREALLOCATED_BYTES // 4:  # large groups need few syncs anyway
+        # Preallocate only after a small write. Large writes mean few syncs, so preallocation would save little.
+        if not self._preallocated and size < _PREALLOCATED_BYTES // 4:
             self._preallocated = self._disk.preallocate(self._descriptor, _PREALLOCATED_BYTES)
 
     def _trim(self) -> None:
@@ -159,14 +160,14 @@ class Committer:
         self._preallocated = 0
 
     def _seal(self, job: Seal) -> None:
-        self._check_path()  # the last chance to check this segment
+        self._check_path()  # check before closing, because later checks cover only the next segment
         self._trim()
         self._disk.sync(self._descriptor)
-        # Written atomically, because a torn segment header would prevent the next start.
+        # Create the next segment atomically, because a torn segment header would prevent the next start.
         write_file(self._disk, job.next_path, job.next_header)
         self._disk.sync_directory(job.next_path.parent)
-        # Write the index only after the next segment exists. If a start finds an index without a next segment, it then
-        # knows that a segment has been lost.
+        # Write the closed segment's index only after the next segment exists. A start that finds an index without a
+        # next segment can then be sure that a segment has been lost.
         write_file(self._disk, job.index_path, job.index_bytes)
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)

@@ -5,8 +5,9 @@ would shift all later positions. It binds streams with blocks that have no recor
 with MOVED_EPOCH.
 
 Retention may have removed the beginning of the source. The copy's first segment then imitates a segment that retention
-has processed. It is an archive that lacks a range of bytes, the **gap**. Its index maps every removed record to the
-gap, so a reader of such a record gets HistoryRemovedError, as it would in the source.
+has processed: it is an archive that omits a range of bytes. This module calls the omitted range the **gap**. The
+segment's index maps every removed record to the omitted range, so a reader of such a record gets HistoryRemovedError,
+as it would in the source.
 """
 
 import asyncio
@@ -43,9 +44,9 @@ _Binding = tuple[int, str, int]
 """A stream's number, name and fencing token."""
 _MIRROR_BYTES = 8 * 1024 * 1024
 _GAP_STREAM = f"{BINDING_STREAM}/removed"
-"""The name of a dummy stream whose only index entry points to the gap.
+"""The name of a dummy stream whose only index entry points to the omitted range of the first segment.
 
-It makes a reader of all streams hit the gap, even if every real stream was spared in full.
+It ensures that a reader of all streams gets HistoryRemovedError there, even if no real stream points to that range.
 """
 
 
@@ -124,9 +125,10 @@ class CopiedLog:
         self._log.append(block, parse_header(block), [])
 
     def end_copy(self, at: LogTimeNs) -> None:
-        """Begin an ordinary epoch, so that the log does not end with moved blocks.
+        """Begin an ordinary epoch, so that the log does not end with copied blocks.
 
-        Release 1.5 does not know their format, and would truncate them as a torn tail.
+        Release 1.5 does not know the format of copied blocks. If they came last, it would mistake them for a torn write
+        and truncate them.
         """
         self._log.commit_now()
         self._log.begin_epochs(list(self.partitions), at)
@@ -134,7 +136,7 @@ class CopiedLog:
     def commit(self) -> None:
         """Make the queued blocks durable, mirror them to the committers' logs, and update the catalog.
 
-        The venue's first start would otherwise have to do the last two steps for the whole history.
+        Otherwise the venue's first start would have to replicate the whole history, and build the catalog for it.
         """
         self._log.commit_now()
         for mirror in self._mirrors:
@@ -159,14 +161,15 @@ class CopiedLog:
 class _RemovedSegment:
     """Turns the first segment of a new log into an archive, as if retention had removed records from it.
 
-    The segment has three parts: the blocks that begin the epoch, the gap, and the blocks that retention has spared. The
-    archive omits the gap.
+    The segment has three parts: the blocks that begin the epoch, a range that stands for the removed records (the gap),
+    and the blocks that retention has kept. The archive omits the middle part.
     """
 
     def __init__(self, log: LoadedLog) -> None:
         self._log = log
         self._segment = log.segments[0]
-        # The gap is a whole INDEX_GRAIN long, so that the blocks before and after it never share an index entry.
+        # Make the omitted range a whole INDEX_GRAIN long. Otherwise one index entry could cover blocks on both sides of
+        # it, and reading that entry would fail.
         self._gap_start, self._gap_end = log.end, log.end + INDEX_GRAIN
         self._end = self._gap_end
 
@@ -207,9 +210,12 @@ class _RemovedSegment:
         self._log.active_index.collapse_partition(table.number)
 
     def _index_gap(self, table: LoggedPartition, spared: Sequence[ReadRun]) -> None:
-        """Index the gap as if it were a block with record 0 of each stream whose first records were removed."""
-        # The binding stream must not point to the gap, because every subscriber reads it and would fail. Its removed
-        # records are not needed, since the index has the streams' names.
+        """Point the index at the omitted range, for each stream whose first records were removed.
+
+        The range is indexed as if it were a block that held record 0 of each of these streams.
+        """
+        # Treat the binding stream as complete. Every subscriber reads it, so all of them would fail if it pointed to
+        # the omitted range. Its removed records are not needed, since the index has the streams' names.
         whole = {BINDING_STREAM, *(run.stream for run in spared if run.first == 0)}
         removed = (it for it in table.streams.values() if it.name == _GAP_STREAM or (it.end and it.name not in whole))
         body_size = self._gap_end - self._gap_start - HEADER_SIZE

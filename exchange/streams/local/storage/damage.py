@@ -4,8 +4,8 @@ A reader that needs a damaged block stops rather than skipping it. The file can 
 report cannot be undone.
 
 Once the operator accepts the loss, readers treat the range like history that retention has removed. The acceptance is
-stored as a marker file beside the segment. It is not a record, because the sequencer would have to read that from the
-damaged log.
+stored as a marker file beside the segment. If it were a record, the sequencer would have to read it from the damaged
+log.
 """
 
 import contextlib
@@ -34,12 +34,12 @@ _READ_ERRORS = (DamagedBlockError, LogError, OSError)
 _TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 LoggedBlock = tuple[int, BlockHeader, bytes]
-"""Log offset, header and bytes."""
+"""A block of the log: its log offset, its header and its bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """An unreadable range [offset, end) of log offsets in a segment. It is empty if the file's header is damaged."""
+    """An unreadable range [offset, end) of log offsets in a segment. For a damaged file header, the range is empty."""
 
     segment: Segment
     offset: int
@@ -105,8 +105,8 @@ def verify_segment(disk: Disk, segment: Segment, offset: int, stop: int) -> Iter
                     _, _, block = found
                     offset += len(block)
         except HistoryRemovedError:
-            # Jump to the next range that retention has kept, which always begins with a block. Searching for the next
-            # intact block instead would miss damage at the start of that range.
+            # Retention has removed the bytes here. Jump to the next range that it has kept, which always begins with a
+            # block. Searching for the next intact block instead would miss damage at the start of that range.
             in_file = SEGMENT_HEADER_SIZE - segment.base
             offset = Archive(disk, segment.archive_path).advance(in_file + offset, 1) - in_file
 

@@ -68,7 +68,9 @@ class Disk:
 
     def append(self, path: Path) -> int:
         """Open a file for writing at its current end."""
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)  # O_APPEND would skip preallocated space
+        # Seek to the end instead of using O_APPEND. Writes must replace the preallocated zeros, and O_APPEND would put
+        # them after the zeros.
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
         os.lseek(descriptor, 0, os.SEEK_END)
         return descriptor
 

@@ -71,7 +71,7 @@ class Log:
         """Bytes that `write` has appended since the last commit."""
         self._unwritten: list[bytes] = []
         self._jobs_to_seal: list[Job] = []
-        """The jobs up to and including the last Seal, if a segment was sealed since the last commit."""
+        """The pending committer jobs, up to the last Seal. Empty unless a segment was sealed since the last commit."""
         self._submitted_end = loaded.end
         self._worker_write_end = loaded.end
         self._slow_syncs = 0
@@ -104,8 +104,8 @@ class Log:
     def mark_incomplete(self) -> None:
         """Durably mark the log as possibly missing records that it once had. Raises OSError.
 
-        The marker replaces any orphaned indexes as the evidence of the loss. They are deleted so the log can grow
-        again.
+        The index files that lost segments have left behind are deleted, so that the log can grow again. They were the
+        evidence of the loss, so the marker file is written first.
         """
         write_file(self._disk, self.directory / RESTORING_MARKER, b"")
         self._disk.sync_directory(self.directory)
@@ -139,9 +139,11 @@ class Log:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
         The epoch's number is synced before its first record, so a number is never reused (architecture, epochs).
-        `settle_level` is stored with it, from which start-up repair later works out how many committers form a quorum.
+        `settle_level` is stored with the epoch. Start-up repair later needs it to know how many committers form a
+        quorum.
 
-        After a loss, the partitions that consumers may read skip ahead to `min_position`, if they end below it.
+        `min_position` is given after a data loss. Each symbol, user and clearing partition that ends below it skips
+        ahead to it, so that no position is used twice.
         """
         table = self.reader.table
         epoch = Epoch(
@@ -157,8 +159,8 @@ class Log:
         known = table.named(name)
         number, end = (len(table.partitions) + 1, End(0)) if known is None else (known.number, known.end)
         if has_consumers(name):
-            # A partition that is new in this log may have existed in a lost log. So that none of its positions is used
-            # twice, it skips as far as any other partition has.
+            # A partition that is new in this log may have existed in a log that was lost, and its positions must not be
+            # used twice. So start a new partition at the highest position to which any partition has skipped.
             skipped_to = (position for each in table.partitions.values() for _, position in each.lost_ranges)
             end = End(max([end, min_position, *skipped_to] if known is None else [end, min_position]))
         block = seal_block(
@@ -180,7 +182,7 @@ class Log:
         self.synced = self.reader.end = self.end
 
     def append(self, block: bytes, header: BlockHeader, runs: Sequence[Run]) -> None:
-        """Queue a sealed block for writing. `runs` are the block's runs, in order."""
+        """Queue an encoded block for writing. `runs` are the block's runs, in order."""
         if self._index.block_count >= self._limits.segment_blocks or (
             self.end - self.reader.segments[-1].base >= self._limits.segment_bytes
         ):
@@ -228,7 +230,8 @@ class Log:
         """Pass the pending jobs to the committer thread."""
         if self._submitted_end < self.end:
             if self._unwritten:
-                # until the worker has synced this far, `write` must not append inline
+                # The committer thread will write these blocks. Until it has synced them, `write` must not append on the
+                # event loop, or later blocks could reach the file first.
                 self._worker_write_end = self.end
             self._committer.submit(self._take_jobs())
 
@@ -316,7 +319,7 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
         _truncate_segment(disk, segment, loaded.torn.offset, "torn")
     elif is_preallocated(disk, segment, loaded.end):
         disk.truncate(segment.path, SEGMENT_HEADER_SIZE + loaded.end - segment.base)
-    else:  # `load_log` stopped early, at a block that read as invalid and then as intact
+    else:  # `load_log` stopped at a block that was invalid on its first read and intact on its second
         raise LogError(f"{segment.path}: log offset {loaded.end} changed while it was being read")
     unsynced_from = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
     disk.overwrite(segment.path, unsynced_from, disk.read(segment.path, unsynced_from))
@@ -332,7 +335,9 @@ def truncate_stale_tail(disk: Disk, directory: Path, offset: int) -> None:
         disk.remove(segment.index_path)
         disk.remove(segments[-1].index_path)
         disk.rename(segment.path, segment.path.with_suffix(f".dead-{segment.base}"))
-        disk.sync_directory(directory)  # one by one from the end, so that a crash leaves no hole
+        # Sync after each segment, working back from the last. A crash then cannot leave a segment missing in the middle
+        # of the log.
+        disk.sync_directory(directory)
     disk.remove(segments[-1].index_path)
     _truncate_segment(disk, segments[-1], offset, "dead")
     _sync_segment(disk, segments[-1])
@@ -341,7 +346,8 @@ def truncate_stale_tail(disk: Disk, directory: Path, offset: int) -> None:
 def _truncate_segment(disk: Disk, segment: Segment, offset: int, suffix: str) -> None:
     cut = SEGMENT_HEADER_SIZE + offset - segment.base
     write_file(disk, segment.path.with_suffix(f".{suffix}-{offset}"), disk.read(segment.path, cut))
-    disk.sync_directory(segment.path.parent)  # or a power failure could keep the truncation and lose the copy
+    # Make the copy durable before truncating. Otherwise a power failure could keep the truncation and lose the copy.
+    disk.sync_directory(segment.path.parent)
     disk.truncate(segment.path, cut)
 
 

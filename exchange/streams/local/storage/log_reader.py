@@ -45,12 +45,18 @@ from exchange.streams.local.storage.segment import (
 )
 
 TURN_COST = 512 * 1024
-"""How much `read_cost` one reader may use at a time. The sequencer then pauses it, and serves its other peers."""
+"""How many bytes the sequencer reads from the log for one reader, before it pauses that reader to serve other peers.
+
+The bytes are counted by `LogReader.read_cost`, which also adds a fixed cost for each file that is opened.
+"""
 _OPEN_COST = 16 * 1024
-"""The `read_cost` of opening a file. Without it, reading many small, scattered blocks would count as almost free."""
+"""The cost of opening a file, as an equivalent number of bytes read.
+
+Without it, reading many small, scattered blocks would count as almost free.
+"""
 _INDEXES_CACHED = 8
 _ENDS_CACHED = 64
-"""The number of segments whose ends are cached. It covers the steps of several binary searches."""
+"""The number of segments whose SegmentEnds are cached. That is enough for all the probes of several binary searches."""
 
 Step = tuple[BlockHeader, bytes] | None
 """One step of a long read: a block, or None if work was done without producing one.
@@ -69,9 +75,10 @@ class TornTail:
 
 @dataclass(slots=True)
 class LoadedLog:
-    """The result of loading a log: its table and end, the active segment's index and any torn tail.
+    """A loaded log: its metadata (`table`), its end offset, the active segment's index and any torn tail.
 
-    `synced` is the log offset known to be on disk when the last block was sealed.
+    `synced` comes from the last block's header. It is the log offset up to which the log was on disk when that block
+    was built.
     """
 
     disk: Disk
@@ -89,9 +96,10 @@ def log_directory(data_dir: Path) -> Path:
 
 
 def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) -> LoadedLog:
-    """Load a log's table without scanning indexed segments. Raises LogError for damage other than a torn tail.
+    """Load a log's metadata from its last index, and scan only the segments after that index.
 
-    The process that writes the log may pass `rebuild_indexes` to rewrite the missing indexes of the last segments.
+    The process that writes the log may pass `rebuild_indexes` to rewrite the missing indexes of those segments. Raises
+    LogError for damage other than a torn tail.
     """
     segments = list_segments(disk, directory)
     loaded = LoadedLog(disk=disk, table=LogTable(), segments=segments, active_index=SegmentIndex(), end=0, torn=None)
@@ -108,7 +116,8 @@ def load_more(directory: Path, loaded: LoadedLog) -> None:
     known = loaded.segments
     added = list_segments_after(loaded.disk, known[-1]) if known else list_segments(loaded.disk, directory)
     loaded.segments = known + added
-    loaded.torn = None  # a write in progress looks like a torn tail
+    # Forget the torn tail. It may have been a write in progress, which the scan below now finds complete.
+    loaded.torn = None
     if known:
         _scan(known[-1], loaded, loaded.end)
     _scan_new(added, loaded)
@@ -130,7 +139,7 @@ def _scan_new(segments: list[Segment], loaded: LoadedLog, rebuild_indexes: bool 
 
 
 def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] | None:
-    """Return the list index and table of the last sealed segment that has a valid index file, or None."""
+    """Find the last sealed segment with a valid index file. Return its list index and its LogTable, or None."""
     for segment_idx in range(len(segments) - 2, -1, -1):
         file = read_index_file(disk, segments[segment_idx])
         if file is not None:
@@ -155,8 +164,8 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
         if is_preallocated(loaded.disk, segment, loaded.end):
             return
         is_torn = damage_is_torn_tail(loaded.disk, segment, loaded.end)
-        # Read the block once more, after the checks above. If a sequencer is running, it may have written the block
-        # since the first read and synced later blocks. That looks like damage, but is not.
+        # Before reporting damage, read the block once more. A running sequencer may have finished writing it since the
+        # first read, and then synced later blocks. The check above would mistake that for damage.
         if is_block_start(loaded.disk, segment, loaded.end):
             return
         if not is_torn:
@@ -188,7 +197,7 @@ class LogReader:
         self.read_cost = 0
         """The total cost of all reads so far: the bytes of blocks and indexes, plus _OPEN_COST for each file opened."""
         self.damage: dict[Segment, Damage] = {}
-        """The first damage found in each segment. The scrubber removes an entry once it is repaired or accepted."""
+        """The first damage found in each segment. The scrubber drops damage that has been repaired or accepted."""
 
     def report_damage(self, damage: Damage) -> None:
         """Record damage for the health check, unless the operator has accepted it."""
@@ -252,7 +261,9 @@ class LogReader:
                 elif self.read_cost >= paused_at + _OPEN_COST:
                     yield None
                     paused_at = self.read_cost
-        except HistoryRemovedError:  # continue by the indexes, which raise only if a needed stream was removed
+        # The scan has reached bytes that retention has removed. Continue by reading only the needed streams, through
+        # their indexes. That raises again only if one of those streams was removed.
+        except HistoryRemovedError:
             streams = frozenset(self.table.partitions[partition].streams if needed is None else needed)
             yield from self.blocks_of_streams(partition, streams, position)
             return
@@ -317,7 +328,8 @@ class LogReader:
                     is_verified = True
                 for header, block in blocks:
                     if header.partition == partition and header.end > first and contains_streams(block, streams):
-                        # Ranges can overlap, because a removed stream has one wide entry. Yield no block twice.
+                        # Advance `first`, so that no block is yielded twice. Ranges can overlap, because retention
+                        # merges all index entries of a removed stream into one wide entry.
                         first = Position(header.end)
                         yield header, block
                 yield None
@@ -372,8 +384,8 @@ class LogReader:
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
-        # Return early. For a position at the end, the search would read the last segment, and fail if retention had
-        # removed records from it.
+        # Do not search for an empty range. For a position at the partition's end, the search would read the last
+        # segment, and would fail if retention had removed records from that segment.
         if first >= stop:
             return
         for header, block in self.skim_blocks(table.number, first):
@@ -398,8 +410,8 @@ class LogReader:
             return last
         if is_reached(self.ends_after(start)):
             return start
-        # Bisect the whole range, ignoring `start`, so that all searches probe the same segments first and hit the
-        # cache.
+        # Bisect over all segments, not only those from `start`. All searches then probe the same segments first, and
+        # find their ends in the cache.
         return bisect_left(range(last), True, key=lambda each: each > start and is_reached(self.ends_after(each)))
 
     def _find_offset(self, offset: int) -> int:
@@ -437,7 +449,9 @@ class LogReader:
             return False
         partition, number = stream
         table = self.table.partitions[partition]
-        logged = table.streams.get(number)  # None if the stream's binding is not in the log yet, so it has no records
+        # A stream that is not in the log yet has no records. The catalog has no entries for it, which is correct, so it
+        # counts as covered.
+        logged = table.streams.get(number)
         return logged is None or self.catalog.lists(table.name, logged.name)
 
     def extend_catalog(self, segments: int) -> Iterator[None]:
@@ -547,7 +561,7 @@ class LogReader:
         while len(self._indexes) > _INDEXES_CACHED:
             segment_idx = next(iter(self._indexes))
             if self.segments[segment_idx + 1].base >= self.end:
-                break  # not on disk yet, so it could not be reloaded
+                break  # keep this index: its file may not be written yet, so it could not be reloaded
             del self._indexes[segment_idx]
 
     def _read_forward(self, offset: int, skipped: list[Damage] | None = None) -> Iterator[tuple[BlockHeader, bytes]]:
@@ -585,7 +599,7 @@ class LogReader:
 def _join_by_grain(ranges: Iterable[Range], start: int) -> Iterator[Range]:
     """Merge the index ranges that end above `start`, and yield them in pieces of up to about INDEX_GRAIN bytes.
 
-    The bytes between the ranges are not included, because retention may have removed them.
+    Only ranges that overlap or touch are merged. Retention may have removed the bytes between the others.
     """
     wanted = sorted((first, end) for first, end in ranges if end > start)
     for _, in_grain in groupby(wanted, key=lambda found: found[0] // INDEX_GRAIN):

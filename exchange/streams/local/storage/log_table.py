@@ -1,9 +1,11 @@
 """Log metadata: partitions, epochs, streams and segment indexes (architecture, streams).
 
-The table is built by applying blocks in order. A sealed segment's index file includes the table as of its end, so
-start-up reads only the last index and the active segment, however long the log is.
+The metadata is kept in a LogTable, which is built by applying blocks in order. A sealed segment's index file includes
+the LogTable as of that segment's end. Start-up therefore reads only the last index and the active segment, however long
+the log is.
 
-Replicas of a log are compared by the sequencer starts that they contain (architecture, epochs).
+The sequencer and each extra committer have a replica of the log. These replicas are compared by the sequencer starts
+that they contain (architecture, epochs).
 """
 
 from __future__ import annotations
@@ -64,10 +66,10 @@ class LogState(NamedTuple):
 
 
 def shared_end(one: LogState, other: LogState) -> int:
-    """Return the log offset up to which two replicas are identical.
+    """Return the log offset up to which two replicas of a log are identical.
 
-    Only one sequencer writes between two starts. Replicas that share a start therefore agree from there on, until one
-    of them ends or has another start.
+    Only one sequencer writes between two sequencer starts. Two replicas that contain the same start therefore agree
+    from there on, until one of them ends or has a start that the other lacks.
     """
     shared = 0
     while shared < min(len(one.starts), len(other.starts)) and one.starts[shared] == other.starts[shared]:
@@ -81,7 +83,7 @@ def shared_end(one: LogState, other: LogState) -> int:
 
 
 def latest(replicas: Mapping[str, LogState]) -> str:
-    """Return the name of the most up-to-date replica. A later start outranks a longer tail from an earlier epoch."""
+    """Return the name of the most up-to-date replica of a log: the one with the latest start, and then the longest."""
     return max(replicas, key=lambda name: (replicas[name].starts[-1:], replicas[name].end))
 
 
@@ -94,8 +96,11 @@ def explain_conflict(own: LogState, other: LogState) -> str:
     """Return why a committer's log, `other`, must not be truncated to match the sequencer's, or "" if it may be.
 
     After a crash, a committer may have blocks that the sequencer had not synced yet. Those were never durable, so they
-    may be truncated. A crash cannot explain an extra block that the sequencer had synced. Nor can it explain an extra
-    start, because the sequencer syncs each start before sending it to any committer.
+    may be truncated. But a crash cannot explain two other differences:
+
+    - The committer has a block that the sequencer had synced, and now lacks.
+    - The committer has a sequencer start that the sequencer lacks. The sequencer syncs each start before sending it to
+      any committer.
     """
     if other.starts and other.starts[-1] not in own.starts:
         return "has an epoch that the sequencer's log lacks"
@@ -210,7 +215,8 @@ class LogTable:
         partition.epoch_starts(header.epoch)
         if header.first > partition.end:
             partition.skip_to(header.first)
-        # In epoch blocks, `synced` is the log offset of the first block of that sequencer start.
+        # A sequencer start writes one epoch block for each partition. In all of them, `synced` is the log offset of the
+        # first of these blocks. They therefore give the same SequencerStart, which is recorded once.
         start = SequencerStart(header.epoch, header.synced, header.sequencing_time, settle_level)
         if self.starts[-1:] != [start]:
             self.starts.append(start)
@@ -296,7 +302,7 @@ class SegmentEnds:
     def __init__(self, encoded_table: msgspec.Raw) -> None:
         _, partitions = _decode_stored_table(encoded_table)
         self._partitions = {each.number: each.end for each in partitions}
-        # Streams are numbered from 0, in the order in which they were bound.
+        # Streams are stored in the order of their numbers, from 0, so a stream's number is its index in the array.
         self._streams = {each.number: array("Q", [stream.end for stream in each.streams]) for each in partitions}
         self.last_time: LogTimeNs = max(each.sequencing_time for each in partitions)
         """The sequencing time of the newest record."""
@@ -314,8 +320,8 @@ class SegmentEnds:
 class _SparseIndex:
     """The index entries of one partition or stream, in ascending order, as parallel arrays.
 
-    An entry covers the blocks that begin in one INDEX_GRAIN. It has their first position and their range of log
-    offsets.
+    The log is divided into pieces of INDEX_GRAIN bytes, and one entry covers the blocks that begin in one piece. The
+    entry has the position of their first record, and their range of log offsets.
     """
 
     __slots__ = ("ends", "offsets", "positions")
@@ -386,7 +392,7 @@ class SegmentIndex:
         return () if index is None else zip(index.positions, index.offsets, index.ends, strict=True)
 
     def collapse_stream(self, partition: int, stream: int) -> None:
-        """Merge the entries of a removed stream into one.
+        """Merge a stream's entries into one, after retention has removed the stream's records from this segment.
 
         One entry must remain, so that a reader gets HistoryRemovedError instead of silently skipping the records.
         """

@@ -1,8 +1,8 @@
 """Retention of sealed segments that recovery no longer needs.
 
-The free point is the log offset below which every committer has synced the log, and no replica needs it to restart. A
-sealed segment is archived once it is entirely below the free point and old enough. The policy ARCHIVE compresses the
-whole segment, and REMOVE also drops most of its data. Log offsets do not change.
+The free point is a log offset. Everything below it has been synced by every committer, and is not needed to restart any
+replica. A sealed segment is archived once it is entirely below the free point and old enough. The policy ARCHIVE
+compresses the whole segment, and REMOVE also drops most of its data. Log offsets do not change.
 
 The default is to keep everything, because an audit needs the input.
 """
@@ -54,7 +54,10 @@ def free_point(reader: LogReader, checkpoints: tuple[str, ...], committed: int) 
 
 
 def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
-    """Yield the log offsets of the input and snapshots that a replica's latest checkpoints refer to."""
+    """Yield the log offsets of the oldest input and the oldest snapshot that a replica needs in order to restart.
+
+    `name` is the replica's checkpoint stream.
+    """
     partition, snapshots = parse_checkpoint_stream(name)
     source, command = reader.partitions.get(partition), reader.partitions.get(COMMAND)
     if source is None:
@@ -73,7 +76,7 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
 
 
 def journal_tails(reader: LogReader) -> dict[int, int]:
-    """Return, by stream number, the first position of each session journal that a failover needs."""
+    """Return, for each session journal by stream number, the first position that a gateway needs to take it over."""
     journals = reader.partitions.get(SESSION)
     streams = () if journals is None else tuple(journals.streams.values())
     return {stream.number: find_journal_tail(stream.end) for stream in streams}
@@ -126,7 +129,8 @@ def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterat
     These blocks must be kept. They name partitions and streams, which a reader needs if an index is lost.
     """
     for first in {segment.base, *(start.offset for start in table.starts if start.offset > segment.base)}:
-        with suppress(DamagedBlockError):  # accepted damage must not stop retention
+        # Ignore a damaged block. Otherwise damage that the operator has accepted would block retention for ever.
+        with suppress(DamagedBlockError):
             for offset, header, block in read_blocks(disk, segment, first):
                 if not header.record_count:
                     yield offset, offset + len(block)
@@ -185,8 +189,9 @@ class Retainer:
         # Computed once per poll, because it reads many indexes on the event loop.
         self._free_point = free_point(reader, self.retention.checkpoints, self._committed())
         journals, end = journal_tails(reader), self._log.end
-        # Wait until every committer has synced the journal tails. If a crash lost a tail, a failover would need the
-        # journal's earlier records, which are about to be removed.
+        # Retention keeps only the last records of each session journal, from the positions in `journals`. Wait until
+        # every committer has synced those records. If a crash lost them, a failover would need the journal's earlier
+        # records, which are about to be removed.
         while self._committed() < end:  # noqa: ASYNC110 - not urgent, and polling keeps this off the commit path
             await asyncio.sleep(POLL_S)
         while self._is_next_expired() and reader.segments[self._processed + 1].base <= self._free_point:
@@ -233,7 +238,7 @@ class Retainer:
 
 def _resolve(done: asyncio.Future[bool], outcome: bool | Exception) -> None:
     if done.done():
-        return  # cancelled because the sequencer has stopped
+        return  # the future was cancelled, because the sequencer has stopped
     if isinstance(outcome, Exception):
         done.set_exception(outcome)
     else:

@@ -31,7 +31,10 @@ log = logger()
 
 
 class _Progress(msgspec.Struct):
-    """The scrub's saved progress: the next segment to verify (0 between passes), and the damaged segments."""
+    """The scrub's saved progress: the number of the next segment to verify, and the numbers of the damaged segments.
+
+    `next_number` is 0 after the oldest segment, when the scrub starts again from the newest.
+    """
 
     next_number: int = 0
     damaged: list[int] = []
@@ -55,7 +58,7 @@ class Scrubber:
         self._suspects: list[int] = []
         """The segments that had damage before the restart, and have not been verified since."""
         self.failure = ""
-        """The error that stopped the scrub, or "". Health reports it, or new damage would go unnoticed."""
+        """The error that stopped the scrub, or "". Health reports it, because a stopped scrub finds no new damage."""
 
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
@@ -69,8 +72,8 @@ class Scrubber:
             log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:
-        # Verify the segments with known damage first. Otherwise health would not report it again until the pass got
-        # there.
+        # First verify the segments that were damaged before the restart. Otherwise health would not report their damage
+        # again until the regular scrub reached them, which can take weeks.
         while self._suspects:
             await self._scrub_if_sealed(self._suspects[-1])
             self._suspects.pop()
@@ -93,9 +96,11 @@ class Scrubber:
 
     async def _scrub_if_sealed(self, number: int) -> None:
         reader = self._reader()
-        if number <= reader.last_written:  # a committer's log may have been truncated
+        # Skip a segment that is not sealed. A committer's log may have been truncated since `number` was chosen.
+        if number <= reader.last_written:
             segment, following = reader.segments[number - 1 : number + 1]
-            with contextlib.suppress(OSError):  # out of descriptors: left to the next pass
+            # If the process is out of descriptors or memory, skip the segment until the next scrub of the log.
+            with contextlib.suppress(OSError):
                 await self._scrub_segment(reader, segment, following.base)
 
     async def _scrub_segment(self, reader: LogReader, segment: Segment, stop: int) -> None:
@@ -106,7 +111,8 @@ class Scrubber:
                 verified, offset = verified + _STEP_BYTES, found.end
             else:
                 block_offset, header, _ = found
-                # Retention may have removed the bytes before this block. Skipping them takes time, so count them too.
+                # Retention may have removed the bytes before this block. Skipping them takes time, so count them
+                # towards the rate limit too, up to one step.
                 removed = min(block_offset - offset, _STEP_BYTES)
                 verified += removed + header.size
                 offset = block_offset + header.size
@@ -123,7 +129,7 @@ class Scrubber:
             for segment, damage in list(reader.damage.items()):
                 if segment not in logged:
                     log.error("log segment damaged", reason=str(damage))
-                with contextlib.suppress(OSError):  # out of descriptors: left to the next round
+                with contextlib.suppress(OSError):  # if out of descriptors or memory, retry in the next round
                     _recheck(reader, damage)
             logged = set(reader.damage)
 

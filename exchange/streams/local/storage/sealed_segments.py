@@ -37,7 +37,8 @@ def check_sealed_segments(log: LogReader) -> None:
 def _list_out_of_order(log: LogReader) -> Sequence[Segment]:
     """Return the segments whose time suggests that they belong to another log.
 
-    These are both neighbours wherever time goes back, and segment 1 if it does not begin at the log's first start.
+    If a segment begins earlier than the one before it, either could be foreign, so both are returned. Segment 1 is
+    returned if its time is not that of the log's first sequencer start.
     """
     suspects: list[Segment] = []
     previous: Segment | None = None
@@ -72,6 +73,6 @@ def _matches_index(disk: Disk, segment: Segment) -> bool:
     try:
         times = [header.sequencing_time for _, header, _ in read_blocks(disk, segment, segment.base)]
     except (DamagedBlockError, LogError, OSError):
-        return True  # the scrubber reports damage
+        return True  # damage does not prevent a start; the scrubber reports it
     table = file.decode_table()
     return times[-1] in (table.starts[-1].time, *(each.sequencing_time for each in table.partitions.values()))

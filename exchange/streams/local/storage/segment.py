@@ -128,7 +128,10 @@ class SegmentBytes:
         return self._archive.read(offset, size)
 
     def advance(self, offset: int, step: int) -> int:
-        """Return the next offset to try: `step` bytes after `offset`, or the start of an archive's next chunk."""
+        """Return the next offset at which to search for a block, normally `step` bytes after `offset`.
+
+        In an archive, the result stops at the end of a chunk, and jumps over omitted bytes.
+        """
         return offset + step if self._archive is None else self._archive.advance(offset, step)
 
 
@@ -212,18 +215,21 @@ def read_blocks(
     while stop is None or offset < stop:
         try:
             header = checked_header(buffer, start)
-        except DamagedBlockError:  # usually the buffer ends before the block does, so read from the block's start
+        # Usually this means only that the buffer ends before the block does. Refill the buffer from the block's start.
+        # If the block is really damaged, the second check raises.
+        except DamagedBlockError:
             wanted = _CHUNK if stop is None else min(_CHUNK, max(stop - offset, HEADER_SIZE))
             buffer, start = file.read(in_file + offset, wanted), 0
             if not buffer:
                 return
             if len(buffer) < HEADER_SIZE:
-                file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
+                # The read was short. Read the next byte, only to raise HistoryRemovedError if retention has removed it.
+                file.read(in_file + offset + len(buffer), 1)
             size = parse_header(buffer).size
             if len(buffer) < size:
                 buffer = file.read(in_file + offset, max(_CHUNK, size))
                 if len(buffer) < size:
-                    file.read(in_file + offset + len(buffer), 1)  # raises if retention has removed the rest
+                    file.read(in_file + offset + len(buffer), 1)  # again, only to raise HistoryRemovedError
             header = checked_header(buffer)
         following = start + HEADER_SIZE + header.body_size
         yield offset, header, buffer[start:following]
@@ -315,7 +321,9 @@ def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
         return None
-    if not strip_checksum(data):  # also rejects an empty body: a file of four zero bytes has a valid checksum
+    # Reject an empty body as well as a wrong checksum. The CRC of no bytes is 0, so a file of four zero bytes would
+    # otherwise pass.
+    if not strip_checksum(data):
         return None
     file = parse_index_file(data)
     if file.version != _INDEX_VERSION:
@@ -369,7 +377,8 @@ def write_archive(
             for start in range(first, min(end, source.size), CHUNK_BYTES):
                 raw = source.read(start, min(CHUNK_BYTES, end - start))
                 if len(raw) < min(CHUNK_BYTES, end - start):
-                    source.read(start + len(raw), 1)  # raises if damage cut the read short
+                    # The read was short. Read the next byte, only to raise the error if the source is damaged there.
+                    source.read(start + len(raw), 1)
                 data = zstandard.compress(raw, _LEVEL)
                 write_all(disk, descriptor, [data])
                 chunks.append(_Chunk(start, len(raw), offset, len(data), zlib.crc32(raw)))
@@ -442,7 +451,11 @@ class Archive:
         return b"".join(pieces)
 
     def advance(self, offset: int, step: int) -> int:
-        """Return the next offset to try: the end of an omitted range, or up to `step` bytes further within a chunk."""
+        """Return the next offset at which to search for a block.
+
+        If `offset` was omitted, this is the end of the omitted range. Otherwise it is `step` bytes further, or the end
+        of the chunk if that comes first.
+        """
         chunk = self._find_chunk(offset)
         if chunk is None:
             return max(self.size, offset + step)
@@ -454,14 +467,16 @@ class Archive:
         return self._unpack(row) if row in self._rows else None
 
     def _unpack(self, row: int) -> _Chunk:
-        # Rows are unpacked on demand, because a start opens every archive only to read the segment's header.
+        # Unpack rows on demand, not when the archive is opened. A start opens every archive, but reads only the
+        # segment's header from each.
         return _Chunk(*_ROW.unpack_from(self._table, row * _ROW.size))
 
     def _read_chunk(self, chunk: _Chunk) -> bytes:
         if self._last_read is None or self._last_read[0] != chunk:
             data = self._disk.read(self._path, chunk.offset, chunk.compressed_size)
             try:
-                # Streamed, because `decompress` allocates whatever size a damaged frame header states.
+                # Use the streaming API. `zstandard.decompress` allocates the size that the frame header states, and a
+                # damaged header could state any size.
                 raw = zstandard.ZstdDecompressor().decompressobj().decompress(data)
             except zstandard.ZstdError:
                 raw = b""
