@@ -13,7 +13,10 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 MARKET_DATA_BACKLOG_BYTES = 256 * 1024 * 1024
-"""How far a subscriber may fall behind: the bytes that its port has encoded since its oldest unsent update."""
+"""How far a subscriber may fall behind, in bytes.
+
+The distance is the size of all that the port has encoded since the subscriber's oldest unsent update.
+"""
 MARKET_DATA_LATE_S = 2
 """The whole seconds that an update may wait. After that, the subscriber gets a notice that its books are stale."""
 TRADES_PER_MESSAGE = 500
@@ -38,7 +41,7 @@ class _Entry(Generic[_Message]):
     messages: Iterator[_Message]
     unsent_bytes: int
     position: int
-    """The value of `SharedOutput.end` when this entry was added."""
+    """The bytes that the port had encoded in total when this entry was added."""
 
 
 class _QueueAge:
@@ -60,7 +63,11 @@ class Backlog(Generic[_Message]):
     def __init__(self, output: SharedOutput, measure: Callable[[_Message], int]) -> None:
         self.unsent_bytes = 0
         self.lost_s = 0
-        """Rises in each second in which the backlog grows because the subscriber does not read, and falls otherwise."""
+        """The seconds for which the subscriber has been falling behind. Above a limit, the subscriber is slow.
+
+        It rises by 1 in each second in which the subscriber does not read and its backlog does not shrink. In any other
+        second it falls by 1, down to 0.
+        """
         self.is_late = False
         """Whether the subscriber's data is late.
 
@@ -94,8 +101,9 @@ class Backlog(Generic[_Message]):
 
     def add(self, messages: Iterator[_Message], size: int) -> None:
         """Append an update's messages, of about `size` bytes. The caller has added that size to `SharedOutput.end`."""
-        # Count only entries that have to wait. If those of the many subscribers that keep up counted too, they would
-        # overrun the backlog of a subscriber that is still reading a burst.
+        # Add the entry's own memory to the shared count only if the entry has to wait behind others. Every subscriber's
+        # lag is measured against that count. If the many subscribers that keep up added to it too, a subscriber that is
+        # still reading a burst would soon exceed its limit.
         if self._entries:
             self._output.end += _ENTRY_BYTES
         self._entries.append(_Entry(messages, size, self._output.end))
@@ -123,8 +131,11 @@ class Backlog(Generic[_Message]):
     def count_second(self, is_blocked: bool, written_bytes: int, taken_bytes: int) -> None:
         """Update `lost_s` and `is_late`. Call this once a second.
 
-        `is_blocked` says that the subscriber has not read what it was sent. The byte counts are the totals of its
-        socket. Seconds are counted by calls and not by the clock, so a long pause of this process counts as only one.
+        `is_blocked` says that the subscriber has not read what it was sent. `written_bytes` is the total written to the
+        socket, and `taken_bytes` is the total that the subscriber has read from it.
+
+        Each call counts as one second, whatever the clock says. A long pause of this process is thus not blamed on the
+        subscriber.
         """
         # Include the bytes that wait in the socket, because a slow link takes several seconds for one long message.
         unsent_bytes = self.unsent_bytes + written_bytes - taken_bytes

@@ -1,11 +1,12 @@
 """Lets some subscribers get the feed's updates at a pace of their own (decision 57).
 
 All subscribers of a feed share its pauses. One client with hundreds of subscriptions could thus delay the feed for
-everybody, and trade on its own fills meanwhile. Such a *heavy* client is therefore served from a queue. It collects
-the feed's updates, and sends them merged whenever the queue's own share of the time allows.
+everybody, while it still learns of trades from its own fills. Such a *heavy* client is therefore served from a queue.
+The queue collects the feed's updates, and sends them merged whenever its own `UpdateTimer` allows.
 
-A merged update applies only to the book as it was before the first of its parts. A subscription may therefore enter or
-leave the queue only while the queue is empty. A new subscription gets its updates directly from the feed until then.
+A merged update is valid only for a subscriber that has received none of the updates that it merges, and all earlier
+ones. A subscription may therefore enter or leave the queue only while the queue is empty. Until the queue is empty, a
+new subscription gets its updates directly from the feed.
 """
 
 import asyncio
@@ -24,7 +25,10 @@ _Client = TypeVar("_Client")
 
 
 def find_heavy_clients(subscriptions: Mapping[_Client, int]) -> set[_Client]:
-    """Return the heavy clients, given the number of subscriptions of each. If all of them are heavy, none is."""
+    """Return the heavy clients, given each client's number of subscriptions.
+
+    If all clients are heavy, return none, because there is no other client to protect.
+    """
     total = sum(subscriptions.values())
     heavy = {client for client, count in subscriptions.items() if count * 100 > total * HEAVY_CLIENT_PERCENT}
     return heavy if sum(subscriptions[client] for client in heavy) < total else set()
@@ -47,8 +51,8 @@ class ConflatingQueue:
         """Queue the feed's latest updates. While the queue is not empty, the caller must pass it every update."""
         for symbol, update in updates.items():
             self._pending.setdefault(symbol, []).append(update)
-        # Wait for the next loop iteration. The feed's direct subscribers then go first, and the feed's timer does not
-        # count this queue's work as its own.
+        # Request the update only in the next iteration of the event loop. The feed's direct subscribers are then served
+        # first, and the feed's timer does not count this queue's work as the feed's cost.
         asyncio.get_running_loop().call_soon(self._timer.request)
 
     def clear(self) -> None:

@@ -90,7 +90,10 @@ VERSION = 9
 _INPUT_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, reference_data.STREAM, venue_time.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _MIDNIGHT = "00:00"
-"""The day end for market data if the venue has none. The trade date and the statistics still change daily."""
+"""The time of day at which market data starts a new trading day, if the venue's calendar has no `day_end`.
+
+The trade date and the statistics thus change daily even in a venue that trades around the clock.
+"""
 _PRIVATE_PART = "orders"
 _MAX_NEW_TRADES = 500
 """The most trades of one instrument that are buffered before they are added to its summary."""
@@ -112,11 +115,11 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     day: TradingDay = msgspec.field(default_factory=TradingDay)
     resting: dict[int, _Order] = {}
     last_day_end: UtcNs = 0
-    """The end of the last trading day that has ended, or 0 if venue time was set back since."""
+    """The time at which the previous trading day ended, or 0 if venue time has been set back since then."""
     tick_interval_ms: int = BASE_TICK_MS
     rules_number: int = FIRST_RULES
     halt_reasons: dict[int, str] = {}
-    """The reasons for halts that the tape may not have reported yet, by the position of the operator's command."""
+    """The reasons of halt commands, by the command's position. Each waits here until the tape reports the halt."""
 
 
 # Decode the orders one at a time. Decoding a whole book at once would fragment memory with temporary objects.
@@ -177,7 +180,7 @@ class MarketDataDecoder:
             except DECODE_ERRORS:
                 self._emit(InputSkipped(position))
             else:
-                # Test for exact types first, because `isinstance` with a base class is slower.
+                # Test the most frequent records by their exact type first. `isinstance` with a base class is slower.
                 if type(record) is Trade:
                     self._on_trade(record)
                 elif type(record) is OrderAccepted or isinstance(record, OrderChange):
@@ -256,7 +259,7 @@ class MarketDataDecoder:
             self._private.rules_number, self._rules = record.value, find_rules(record.value)
             if self._rules.publishes_marks and not had_marks:
                 self._start_marks()
-        # an instrument that starts halted is announced by the tape
+        # Skip an instrument that starts halted. The matcher announces it on the tape, and it is defined from there.
         elif isinstance(record, InstrumentSet) and not record.halted:
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
@@ -299,7 +302,9 @@ class MarketDataDecoder:
 
     def _on_tick(self, tick: clock.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
-        # The tape and the heartbeats are separate streams, so a heartbeat can arrive between the trades of one order.
+        # Publish a heartbeat once a second, but never in the middle of an event, because readers would take it for the
+        # event's end. A tick can arrive between two trades of one order, since the matcher's heartbeats and the tape
+        # are separate streams.
         if not self._state.is_mid_event and tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             if self._marks.new_trades:
                 self._publish_marks()
@@ -309,7 +314,9 @@ class MarketDataDecoder:
         day = self._private.day
         if day.next_end is not None and now < day.next_end:
             return
-        now = min(now, self._now)  # venue time may have been set back since the matcher's input
+        # `now` is the time of the matcher's input. If venue time has been set back since then, `now` lies in the future
+        # and could end the day too early. So cap it at the current record's time.
+        now = min(now, self._now)
         if day.next_end is None:
             day.set(CalendarSet(Calendar(day_end=_MIDNIGHT), UTC, initial=True), now)
         end = day.next_end or 0
@@ -329,12 +336,14 @@ class MarketDataDecoder:
         if self._private.halt_reasons:
             self._explain_halt(record)
         if isinstance(record, InstrumentStateChanged) and record.symbol in self._state.instruments:
-            # The phase is part of the event, so that an uncross is published together with its new phase.
+            # Emit the new phase before the event is ended below. Subscribers then get an uncross and the phase that
+            # follows it in one update.
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
-        # for example, the response to a mass cancel ends the event of its cancels
+        # Every tape record that reaches this point ends the current event. For example, the response to a mass cancel
+        # ends the event that consists of its cancels.
         self._end_event(record.transact_time)
-        # Redefine the instrument here, and not at its `refdata` record. That record comes before the cancels of the old
-        # orders, which are still in the old units.
+        # Redefine an instrument when the tape reports the change, and not at its `refdata` record. The matcher cancels
+        # the old orders between those two records, and the cancels are still in the old units.
         if isinstance(record, ListingChanged):
             if (known := self._state.instruments.get(record.symbol)) and known.phase is TradingPhase.DELISTED:
                 self._marks.relist(record.symbol)
@@ -399,10 +408,12 @@ class MarketDataDecoder:
         self._emit_book_change(instrument, trade, public, trade.ends_event)
         if maker.participant != taker.participant and self._rules.publishes_marks:
             self._marks.new_trades[symbol].append(public)
-            # a first mark is published at once, later ones with a heartbeat
+            # Publish an instrument's first mark at once. Later marks wait for the next heartbeat.
             if instrument.mark is None or instrument.mark.price is None:
                 self._publish_marks()
-        # When a matcher catches up, the heartbeat that ends a day can overtake that day's last trades.
+        # This trade belongs to a day that has already been ended. That happens when a matcher catches up, because the
+        # heartbeat that ends a day can then overtake the day's last trades. Start the new day again, so that the trade
+        # does not count in the new day's statistics.
         if time < self._private.last_day_end:
             self._start_day(self._private.last_day_end)
 
@@ -418,7 +429,7 @@ class MarketDataDecoder:
         symbol = instrument.definition.symbol
         new = None if display is None else (symbol, _BUY if side is _BUY else _SELL, display[0], display[1])
         if old is not None:
-            if new == old or old[0] != symbol:  # only a malformed tape has another symbol
+            if new == old or old[0] != symbol:  # the symbols differ only if the tape is malformed
                 return
             _, side, price, quantity = resting.pop(position)
             self._change_level(instrument, side, price, -quantity, -1)
@@ -448,7 +459,8 @@ class MarketDataDecoder:
         self._outputs.append((self._destination, encode(record)))
 
     def _emit(self, record: MarketDataRecord) -> None:
-        # `self.state` first updates the trade summaries. Heartbeats are frequent and do not need that, so they skip it.
+        # Reading `self.state` first adds the buffered trades to the summaries. A heartbeat does not use the summaries
+        # and is frequent, so it is applied to `_state` directly.
         (self._state if type(record) is MarketHeartbeat else self.state).apply(record)
         self._outputs.append((self._destination, encode(record)))
 

@@ -1,10 +1,10 @@
 """The market data feed of a process: follows the `market-data` streams and publishes their updates to listeners.
 
-The FIX port and the WebSocket API each use one. The feed changes its state only while it calls its listeners, so a
-snapshot taken at any other time joins the next update exactly.
+The FIX port and the WebSocket API each use a feed. The feed changes its state and calls its listeners in one step. So
+if a subscriber takes a snapshot at any other time, the next update continues exactly from that snapshot.
 
-The feed does not wait until these records are durable, which would cost a sync for each update. The decoder computes
-them from the durable tape, so it writes the same records again if a crash loses them (architecture, rule 3).
+The feed does not wait until the `market-data` records are durable, which would cost a sync for each update. The decoder
+computes them from the durable tape, so it writes the same records again if a crash loses them (architecture, rule 3).
 """
 
 import asyncio
@@ -128,8 +128,8 @@ def select_updates(
     """Return the updates to publish, and set `served` to each changed symbol's current state.
 
     An instrument that moves between partitions has a state in both. Its delisting from the old partition and its
-    listing in the new one can arrive in either order. The current state is the one that is listed, or else the one that
-    changed last.
+    listing in the new one can arrive in either order. The current state is the one that is not delisted. If both or
+    neither are delisted, it is the state that changed last.
     """
     updates: dict[str, InstrumentUpdate] = {}
     for update in changes:
@@ -151,7 +151,7 @@ class _PartitionReader:
         self.state = state
         self.caught_up = asyncio.Event()
         self.on_pending: Callable[[int], None] | None = None
-        """Called with the number of records that can be applied. While it is None, they are applied at once."""
+        """Called with the number of records that are ready to apply. If it is None, the reader applies them at once."""
         self._next_position = first
         self._initial_end: int | None = None
         self._pending: list[MarketDataRecord] = []
@@ -159,23 +159,25 @@ class _PartitionReader:
         """The number of pending records that belong to complete events."""
         self._is_mid_event = state.is_mid_event
         self._time_offset = state.time - time.monotonic_ns()
-        """Venue time minus monotonic time, measured with the last records that were applied.
+        """Venue time minus monotonic time, in nanoseconds. It is updated whenever records are applied.
 
-        Records that are only pending do not count, because the state would then seem older than it is.
+        If it were updated when records are received, the estimate of venue time could advance before the state does.
+        The state would then seem older than it is.
         """
         self._received = Instant(MonotonicNs(0), 0)
         """When the last record was received, and its sequencing time."""
         self._first_time: UtcNs = 0
-        """The sequencing time of the first applied records. It stands in for `state.time` until a first heartbeat."""
+        """The sequencing time of the first applied records. The state's age counts from it while `state.time` is 0."""
         self._latest_time = state.time
-        """The latest time in any record so far. A heartbeat can be earlier than the records before it."""
+        """The highest time of any record so far. The last record's time can be lower, if that record is a heartbeat."""
         self._has_rewound = False
 
     def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
         now = monotonic_ns + self._time_offset
-        # If this process was slow to read the records, the offset makes `now` too early. The wall clock corrects that,
-        # provided that it is close to venue time.
+        # `now` estimates venue time. If this process was slow to read the last records, the estimate is too early by
+        # that delay. So use the wall clock if it is later, unless it is so far ahead that it must differ from venue
+        # time.
         if 0 < wall_ns - now <= MAX_CLOCK_STEP_NS:
             now = wall_ns
         return now - (self.state.time or self._first_time)
@@ -185,7 +187,7 @@ class _PartitionReader:
         self._check_caught_up()
 
     def on_truncated(self, cut: Position) -> Position:
-        """Keep the state, and read on from the cut. The records that come a second time are skipped."""
+        """Read on from `cut` after a crash of the sequencer. The state is kept, and repeated records are skipped."""
         self._has_rewound = True
         return cut
 
@@ -197,8 +199,8 @@ class _PartitionReader:
         if self._has_rewound:
             self._check_repeated(run.payloads[: self._next_position - run.first])
         self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
-        # The decoder's output comes after its input in the partition. The first runs after a checkpoint's input
-        # position can therefore repeat records that the checkpoint already includes. Skip those.
+        # Skip the records that the state already includes. The subscription starts at the checkpoint's input position,
+        # and the decoder's output for earlier input can be stored after that position.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._pending.append(record)
             self._latest_time = max(self._latest_time, _get_time(record))
@@ -213,10 +215,11 @@ class _PartitionReader:
         self._next_position = max(self._next_position, run.first + len(run.payloads))
 
     def _check_repeated(self, payloads: Iterable[bytes]) -> None:
-        """Check that records which are read a second time are old ones. Otherwise raise ReadGapError to restart.
+        """Check that the records which are read again after a crash are the old ones. Otherwise raise ReadGapError.
 
-        After a crash, the decoder writes the same records again. It writes newer events at those positions only if it
-        has lost its input too, which means that the operator has accepted a data loss.
+        After a crash, the decoder writes the same records again. It writes newer events at those positions only if its
+        input was lost too, and the operator has accepted that loss. The feed's state is then wrong, and the error makes
+        the feed restart.
         """
         if any(_get_time(decode_market_data(payload)) > self._latest_time for payload in payloads):
             raise ReadGapError(f"{self.state.partition} {STREAM}: records that were published have been lost")

@@ -24,7 +24,11 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 MINUTES_KEPT = 60
 """The number of minutes that are kept per instrument. Only minutes with trades count."""
 BUSIEST_MINUTES = 3
-"""The mark is taken over at least the combined volume of this many of the busiest kept minutes."""
+"""The number of busiest minutes whose combined volume the mark must cover.
+
+For example, if the three busiest kept minutes have volumes of 50, 30 and 20, the mark is the median of as many of the
+latest minutes as it takes to reach a volume of 100.
+"""
 PRICES_PER_MINUTE = 100
 """The most prices that one minute keeps. Beyond that, the price with the least volume is dropped."""
 
@@ -34,7 +38,7 @@ _ZERO = Decimal(0)
 
 
 class _Minute(msgspec.Struct, array_like=True):
-    """The volume at each price in the minute that begins with the trade `first`, at the time `start`."""
+    """The traded volume at each price during one minute. The minute starts at `start`, with the trade `first`."""
 
     start: UtcNs
     first: TradeKey
@@ -46,10 +50,13 @@ class _Minute(msgspec.Struct, array_like=True):
 
 
 class _RecentTrades(msgspec.Struct, array_like=True):
-    """An instrument's minutes, oldest first. See MarkChanged for `time` and `traded`.
+    """The recent trades of an instrument, from which its mark is computed.
 
-    `last_inherited` is the last trade from before the venue had marks. Trades up to that one count even if they are
-    self-trades, because their parties are no longer known.
+    - `minutes` has their volumes by minute, oldest first.
+    - `time` is the time of the last trade that counted.
+    - `traded` is the total quantity that has counted since the instrument was listed.
+    - `last_inherited` is the last trade from before the venue had marks. That trade and all earlier ones count even if
+      they are self-trades, because the decoder has not kept their parties.
     """
 
     minutes: list[_Minute] = []
@@ -77,8 +84,8 @@ class _RecentTrades(msgspec.Struct, array_like=True):
     def _start_minute(self, trade: PublicTrade) -> None:
         """Start a new minute, and drop the oldest if the list is full.
 
-        If the oldest minute has more volume than all later ones together, it must stay. The latest minute is then
-        extended instead.
+        If the oldest minute has more volume than all later ones together, it must stay, or a few tiny trades could move
+        the mark. No new minute is started then, and the trade is added to the latest minute.
         """
         minutes = self.minutes
         if len(minutes) == MINUTES_KEPT:
@@ -102,7 +109,10 @@ class _RecentTrades(msgspec.Struct, array_like=True):
         minute.volumes = {price: volume for price, volume in minute.volumes.items() if volume > 0}
 
     def find_mark(self, symbol: str) -> MarkChanged:
-        """Return the median of the latest minutes, going back until they have the volume of the BUSIEST_MINUTES."""
+        """Compute the mark: the volume-weighted median price of the latest minutes.
+
+        It takes as many minutes as are needed to match the combined volume of the BUSIEST_MINUTES busiest ones.
+        """
         with localcontext(EXACT):
             sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
             needed = sum(nlargest(BUSIEST_MINUTES, sizes))
@@ -135,7 +145,7 @@ class Marks:
         self._recent: dict[str, _RecentTrades] = {}
 
     def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
-        """Start an instrument's mark from its trades before the rule `publishes_marks`."""
+        """Start an instrument's mark from the trades that it had before the rule `publishes_marks` took effect."""
         self._recent[symbol] = _RecentTrades(last_inherited=trades[-1].key)
         self.new_trades[symbol] += trades
 

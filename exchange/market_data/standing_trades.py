@@ -32,9 +32,9 @@ class _State(msgspec.Struct, array_like=True):
     """What a StandingTrades keeps beside its window.
 
     - `limit`, `limit_position`: the latest value of `remembered_trades`, and the position of its record.
-    - `last_key`: the latest trade.
-    - `day_ends`: for each of the latest trading days, the time of its end and the latest trade before that.
-    - `set_backs`: the times to which venue time was set back, each with the latest trade before that.
+    - `last_key`: the key of the latest trade.
+    - `day_ends`: for each recent trading day, the time at which it ended and the key of the last trade until then.
+    - `set_backs`: for each time that venue time was set back, the new time and the key of the last trade until then.
     - `amended`: the trades of the window that were corrected, or busted to quantity 0.
     """
 
@@ -69,7 +69,7 @@ class _Final(msgspec.Struct, array_like=True):
     days: list[_Day] = []
 
     def list_days(self) -> list[_Day]:
-        """Return the latest days, including the last one."""
+        """Return the summaries of the latest days, oldest first: `days`, followed by the day that `summary` covers."""
         summary = self.summary
         if summary.statistics is None:
             return self.days
@@ -87,12 +87,17 @@ class StandingTrades:
     def set_limit(self, limit: int, position: int) -> None:
         """Set `remembered_trades` at a position of the partition."""
         self._state.limit, self._state.limit_position = limit, position
-        # Do not shrink the window yet. The tape lags behind the reference data, and may still amend a trade that the
-        # old limit allowed. `add` shrinks it once the tape has passed this position.
+        # Grow the window at once, but do not shrink it yet. The tape lags behind the reference data, so it may still
+        # bring an amendment that the old, higher limit allowed. `add` shrinks the window once the tape has passed
+        # `position`.
         self._window.set_limit(max(limit, self._window.limit))
 
     def start_day(self, previous_end: UtcNs) -> None:
-        """Start a trading day after the latest trade. If `previous_end` is already known, move it to that trade."""
+        """Note that a trading day ended at `previous_end`, after the latest trade.
+
+        If a trade of that day arrives late, the decoder calls this again with the same `previous_end`. The day then
+        ends after the late trade.
+        """
         state = self._state
         earlier = [day_end for day_end in state.day_ends if day_end[0] < previous_end]
         state.day_ends = [*earlier, (previous_end, state.last_key)][-_DAYS_KEPT:]
@@ -164,7 +169,7 @@ class StandingTrades:
         self._final = msgspec.json.decode(parts[_FINAL_PART], type=dict[str, _Final])
 
     def _find_final(self, symbol: str, summary: TradeSummary) -> _Final:
-        """Return an instrument's final trades in the units of its public summary."""
+        """Return the summary of an instrument's final trades, converted to the units of the public `summary`."""
         final = self._final.get(symbol) or _Final()
         final.summary.refine_units(summary.units)
         return final

@@ -44,7 +44,8 @@ FULL_DEPTH = 0
 MARKET_PART, _TIME_PART = STATE_PARTS = "market", "time"
 """The names of the snapshot parts of a MarketState.
 
-The time is a part of its own, so that a checkpoint need not write an idle market again.
+The time is stored separately, because each heartbeat changes it. The large part thus stays the same while the market is
+idle, and a checkpoint need not write it again.
 """
 
 _BUY = Side.BUY  # looking up an enum member is slow
@@ -68,8 +69,8 @@ class DisplayedSide(msgspec.Struct, array_like=True):
     def set(self, level: DisplayedLevel) -> None:
         """Add or replace a level, or delete it if it has no orders."""
         price, runs = level.price, self.prices.runs
-        # The prices of most books fit in one run of the ladder. Changing that list directly saves a call for each level
-        # that is added or deleted.
+        # The ladder stores its prices in sorted lists, called runs, and most books need only one. In that case, change
+        # the list directly. That saves a method call for each level that is added or deleted.
         if level.orders:
             if price not in self.levels:
                 if len(runs) == 1 and len(runs[0]) < MAX_RUN_LENGTH:
@@ -98,13 +99,14 @@ class InstrumentState(msgspec.Struct):
 
     - `sequence`: the book sequence number, which counts the instrument's records. It is the same in every reader and
       never resets, but each partition has its own.
-    - `time`: the time of the latest such record, or 0.
+    - `time`: the time of the latest record that `sequence` counts, or 0.
     - `summary`: the statistics, closing prices, candles and latest trades.
-    - `mark`: for valuations only. No feed publishes it, so it does not count in `sequence`.
-    - `indication`: set while an auction would trade.
+    - `mark`: the price at which valuations count a position. No feed publishes it, so it does not count in `sequence`.
+    - `indication`: the indicative price and volume of an auction. It is None unless an uncross would trade.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     - `halt_reason`: the reason that was given with the current halt, if any.
-    - `band_record`: the source of `band` and `auction_end`. While unset, it is left out of a snapshot, as in 1.5.
+    - `band_record`: the latest record that stated the price band and the auction's end. Until there is one, the field
+      is left out of a snapshot, so that the snapshot equals that of release 1.5.
     """
 
     partition: str
@@ -133,7 +135,8 @@ class InstrumentState(msgspec.Struct):
     @property
     def auction_end(self) -> AuctionEnd | None:
         """When the current auction is due to end, if it has a time limit."""
-        # Check the phase too, because the record that clears the auction's end can arrive one update after the phase.
+        # Return None outside an auction, even if `band_record` still has an end. The record that clears the end can
+        # arrive one update after the change of phase.
         return None if self.band_record is msgspec.UNSET or not self.phase.is_auction else self.band_record.auction_end
 
     @property
@@ -198,8 +201,10 @@ class InstrumentState(msgspec.Struct):
 class MarketState(msgspec.Struct):
     """The instruments of one partition, in creation order, including the delisted ones.
 
-    Between events, each book is the matcher's book after all input below `position`. One exception: the last of those
-    inputs may still have further events to come, such as the stops that it has triggered.
+    Between events, each book equals the matcher's book after the matcher has processed all input below `position`. The
+    exception is that the last of those inputs may cause further events, such as the stops that it has triggered. Those
+    events may not have been applied yet.
+
     `time` is the sequencing time up to which the state is known to be complete.
     """
 
@@ -215,7 +220,7 @@ class MarketState(msgspec.Struct):
             self.instruments[record.symbol].change_book([record])
             self.advance_to(record)
         elif isinstance(record, MarketHeartbeat):
-            self.time = record.time  # not the maximum, because venue time can be set back
+            self.time = record.time  # even if it is earlier, because venue time can be set back
             self.is_mid_event = False
         elif isinstance(record, PhaseChanged):
             self._advance(record).enter_phase(record.phase)
@@ -293,7 +298,7 @@ def snapshot_state(state: MarketState) -> Iterator[Part]:
 def restore_state(parts: Mapping[str, bytes]) -> MarketState:
     """Decode the STATE_PARTS of a snapshot. Raises ValueError if they are malformed."""
     state = msgspec.json.decode(parts[MARKET_PART], type=MarketState, dec_hook=_restore_prices)
-    if _TIME_PART in parts:  # release 1.0 wrote the time in the other part
+    if _TIME_PART in parts:  # release 1.0 wrote the time in MARKET_PART
         state.time = msgspec.json.decode(parts[_TIME_PART], type=int)
     return state
 

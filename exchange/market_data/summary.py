@@ -81,12 +81,13 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
 class TradeSummary(msgspec.Struct):
     """A summary of an instrument's trades, with busts and corrections applied.
 
-    - `units`: those of `statistics` and `candles`. They are powers of ten, with the most decimals of any trade so far.
+    - `units`: the tick and lot size of `statistics` and `candles`. Each is a power of ten, such as 0.01, with enough
+      decimals for every trade so far.
     - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
     - `is_closed`: whether the instrument has closed in the current trading day, and has not opened again.
     - `previous_close`: the last trade before the current trading day.
     - `trades`, `candles`: the latest ones, oldest first. `candles` has the keys of CANDLES_KEPT.
-    - `last_dropped`: by interval, the start of the last candle that was dropped for its age.
+    - `last_dropped`: by interval, the start of the last old candle that was dropped to make room for a new one.
     """
 
     units: Units = (1, 0, 1, 0)
@@ -109,14 +110,15 @@ class TradeSummary(msgspec.Struct):
         self.statistics, self.is_closed = None, False
 
     def set_back(self, now: UtcNs) -> None:
-        """Drop the candles that begin after `now`, to which venue time was set back."""
+        """Drop the candles that begin after `now`. Call this when venue time has been set back to `now`."""
         for candles in self.candles.values():
             candles[:] = [candle for candle in candles if candle.start <= now]
         self.last_dropped = {interval_s: min(start, now) for interval_s, start in self.last_dropped.items()}
 
     def add(self, trades: Sequence[PublicTrade], set_back_to: UtcNs | None = None) -> None:
         """Add the instrument's next trades. If `set_back_to` is given, leave out the candles that begin after it."""
-        # Trades of the same second fall into the same candle of every interval, so add them as one.
+        # Merge the trades of each second into one candle first, and add that. They fall into the same candle of every
+        # interval.
         for (units, _), group in groupby(trades, lambda trade: (trade.units, trade.time // SECOND_NS)):
             self.refine_units(units)
             added = Candle.of_trades(list(group))
@@ -174,7 +176,8 @@ class TradeSummary(msgspec.Struct):
     def _open_candle(self, interval_s: int, start: UtcNs, price: int) -> Candle:
         candles, candle = self.candles[interval_s], Candle.opened_at(start, price)
         if len(candles) == CANDLES_KEPT[interval_s]:
-            # Venue time was set back. Drop a candle from the future, so that those do not crowd out current ones.
+            # The list is full, so drop a candle, normally the oldest. But after venue time was set back, the newest
+            # candle can lie in the future. Then drop that candle, so that future candles do not crowd out current ones.
             if candles[-1].start > start:
                 candles.pop()
             else:

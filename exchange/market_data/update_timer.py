@@ -4,8 +4,8 @@ An update costs time for each subscriber. If every change were sent at once, man
 take the CPU from the orders. The timer therefore measures how long each update takes, and keeps all of them within
 UPDATE_PERCENT of the time. The changes that arrive during a pause are conflated into the next update.
 
-It measures elapsed time, and not CPU time. On a machine without a free core, the feed thus backs off further, and the
-orders win.
+The timer measures elapsed time, and not CPU time. On a machine without a free core, updates take longer, so the feed
+pauses for longer and leaves the CPU to the orders.
 
 Time that was not used is saved up to a limit. The few updates that follow a trade thus all leave at once, and one
 update that happens to be slow causes no pause.
@@ -39,7 +39,7 @@ class UpdateTimer:
         self._published_s: MonotonicSeconds = -self._interval_s
         self._tasks_began_s: MonotonicSeconds = 0.0
         self._paid_until_s: MonotonicSeconds = 0.0
-        """The earliest time for the next update, at which the updates so far average UPDATE_PERCENT of the time."""
+        """The earliest time for the next update. By then, the updates so far average UPDATE_PERCENT of the time."""
 
     def request(self) -> None:
         """Publish as soon as the interval and the share allow, but not before the caller has returned."""
@@ -50,8 +50,9 @@ class UpdateTimer:
     def publish_now(self) -> None:
         """Publish without waiting."""
         self.cancel()
-        # `publish` wakes tasks that write to the sockets, and their time is a part of the update's cost. They run
-        # between `_note_tasks_began` and `_charge`, which measure it.
+        # `publish` wakes the tasks that write to the sockets, and their run time counts towards the update's cost. To
+        # measure it, schedule `_note_tasks_began` before those tasks and `_charge` after them. The event loop runs all
+        # three in that order.
         loop = asyncio.get_running_loop()
         loop.call_soon(self._note_tasks_began)
         if (began_s := self._publish()) is not None:
@@ -71,6 +72,6 @@ class UpdateTimer:
         cost_s = publish_s + time.monotonic() - self._tasks_began_s
         paid_until_s = max(self._paid_until_s, began_s - _SAVED_S) + cost_s * 100 / UPDATE_PERCENT
         self._paid_until_s = min(paid_until_s, began_s + _LONGEST_PAUSE_S)
-        if self._timer is not None:  # the timer was set before this cost was known
+        if self._timer is not None:  # a request is waiting, so reschedule it with this cost included
             self.cancel()
             self.request()

@@ -49,12 +49,13 @@ class LevelChange(NamedTuple):
 class InstrumentUpdate:
     """The net change of one instrument since its previous update.
 
-    `instrument` is the live state, so an update is valid only until the next records are applied. `trades` has every
-    trade, in order, and `amendments` every bust and correction. An amendment can refer to one of `trades`.
-
-    `is_new_instrument` means that the update continues no earlier one, so a subscriber needs a snapshot.
-    `is_new_definition` is set if the instrument was listed, changed or delisted. `is_new_band` is set if a record has
-    stated the price band and the auction's end. Any trade can move the band without that.
+    - `instrument` is the live state, so an update is valid only until the next records are applied.
+    - `trades` has every trade, in order.
+    - `amendments` has every bust and correction. An amendment can refer to one of `trades`.
+    - `is_new_instrument` means that the update does not continue an earlier update, so a subscriber needs a snapshot.
+    - `is_new_definition` is set if the instrument was listed, changed or delisted.
+    - `is_new_band` is set if a `BandChanged` record was applied. A trade can also move the price band, but does not set
+      this flag.
     """
 
     def __init__(self, instrument: InstrumentState) -> None:
@@ -147,8 +148,9 @@ class InstrumentUpdate:
     def level_changes(self, depth: int) -> list[LevelChange]:
         """Return the changes that turn the previous best `depth` levels into the current ones. The result is cached.
 
-        A level that leaves the view is deleted, and one that enters it is new. Deletes come first, so a subscriber that
-        applies the changes one by one never holds more than `depth` levels or, in continuous trading, a crossed book.
+        A level that drops out of the best `depth` is deleted, and a level that enters them is new. Deletes come first.
+        A subscriber that applies the changes one by one thus never holds more than `depth` levels. In continuous
+        trading, it never sees a crossed book either.
         """
         if depth not in self._changes:
             changes = (*self._compare(self.instrument.bids, depth), *self._compare(self.instrument.asks, depth))
@@ -163,15 +165,16 @@ class InstrumentUpdate:
 
     def _find_previous_top(self, ladder: DisplayedSide, depth: int) -> list[DisplayedLevel]:
         """Return the previous best `depth` levels, best first. For the full depth, return only those that changed."""
-        # The cost grows with the number of changes. Round the depth up to a power of two, so that subscriptions with
-        # similar depths share one cached result.
+        # Round the depth up to a power of two, so that subscriptions with similar depths share one cached result.
+        # Computing a result is expensive if many levels have changed.
         shared_depth = FULL_DEPTH if depth == FULL_DEPTH else 1 << depth.bit_length()
         key = ladder.side, shared_depth
         if key not in self._previous_tops:
             changed = self._previous_levels[ladder.side]
             levels = [level for level in changed.values() if level is not None]
             if depth != FULL_DEPTH:
-                # Add the best unchanged levels. At most len(changed) new levels can precede them.
+                # Add the best unchanged levels. Up to len(changed) of the current best levels have changed and are
+                # filtered out, so take that many more from the ladder.
                 levels += (level for level in ladder.top(shared_depth + len(changed)) if level.price not in changed)
             self._previous_tops[key] = sorted(levels, reverse=ladder.side is Side.BUY)
         return self._previous_tops[key][: depth or None]
@@ -196,7 +199,8 @@ class InstrumentUpdate:
 def apply_records(state: MarketState, records: Iterable[MarketDataRecord]) -> dict[str, InstrumentUpdate]:
     """Apply records to `state`, and return an update for each instrument that they affect, by symbol.
 
-    An update has one set of units, so an InstrumentRedefined must precede all other records about its instrument.
+    An InstrumentRedefined may change the tick and lot size, and an update cannot mix old and new units. So in
+    `records`, an InstrumentRedefined must come before all other records about its instrument.
     """
     updates = _Updates(state)
     for schema, group in groupby(records, type):
@@ -222,7 +226,8 @@ class _Updates:
             own[record.symbol].append(record)
         for symbol in own:
             self._get(symbol).change_book(own[symbol])
-        # the latest time is not the last record's if venue time was set back
+        # Take the time from the record with the highest time, and then the position from the last record. The two
+        # records differ only if venue time was set back.
         self._state.advance_to(max(records, key=attrgetter("time")))
         self._state.advance_to(records[-1])
 
@@ -257,9 +262,9 @@ class _Updates:
     def _start_day(self, record: TradingDayStarted) -> None:
         """Start a trading day, without turning back the time of any book.
 
-        The heartbeat that ends a day can arrive after the next day's first orders, so its time can be earlier than a
-        book's. `MarketState.apply` sets the book to that earlier time, because the decoder's checkpoints must equal
-        those of earlier releases. This method restores the later time for subscribers.
+        The heartbeat that ends a day can arrive after the next day's first orders. The day's start time is then earlier
+        than a book's time. `MarketState.apply` still sets the book to the day's start time, because the decoder's
+        checkpoints must equal those of earlier releases. This method restores the book's later time for subscribers.
         """
         instruments = self._state.instruments
         times = {symbol: it.time for symbol, it in instruments.items() if it.summary.statistics is not None}

@@ -47,7 +47,8 @@ class TailerState(Enum):
 class LiveMessage(NamedTuple):
     """A message that the leader has republished.
 
-    `predecessor` is the sequence number of the stream's previous message. Only a filtered tailer sets it and `stream`.
+    `predecessor` is the sequence number of the stream's previous message. Only a filtered tailer sets `stream` and
+    `predecessor`.
     """
 
     entry: NatsLogEntry
@@ -62,7 +63,7 @@ class CatchUpPolicy(Protocol):
     """Whether the fold must keep up with the log's end, and apply every message without skipping any."""
 
     async def try_skip(self, *, is_forced: bool) -> bool:
-        """Search the index for a later fold to skip to. Return whether the index was searched.
+        """Move the fold ahead to a later index entry, if the tailer may. Return whether the index was searched.
 
         `is_forced` means that retention has removed the fold's next message, so that skipping is the only way forward.
         """
@@ -90,7 +91,10 @@ class CatchUp:
         self._known = known
         self._early_bytes = 0
         self._verified_on = 0
-        """The `Connection.generation` in which the log was last verified, or 0 if it must be verified again."""
+        """The number of the connection on which the log was last verified, or 0 if it must be verified again.
+
+        Each reconnect increases `Connection.generation`, and so makes a new verification necessary.
+        """
         self._is_due = asyncio.Event()
 
     @property
@@ -125,7 +129,7 @@ class CatchUp:
         self.early.append(live)
         self._early_bytes += live.entry.size + ENTRY_BYTES
         while self._early_bytes > _EARLY_BYTES:
-            self.raise_target(self.take_early().entry.sequence)  # it will be fetched instead
+            self.raise_target(self.take_early().entry.sequence)  # drop the oldest message, and fetch it later
         self.start()
 
     def take_early(self) -> LiveMessage:
@@ -158,12 +162,14 @@ class CatchUp:
         if self.state is TailerState.OPENING and not known.fold.sequence:
             known.fold = await self._log.find_fold()
             self.index_searched_at = asyncio.get_running_loop().time()
-        first_target = self.target  # a slow reader of a busy log might never reach the moving target
+        # The tailer counts as open once it reaches the target as it is at this point. The target keeps rising on a busy
+        # log, so a slow reader might never reach the latest target.
+        first_target = self.target
         while True:
             while self.needs_verifying:
                 await self._verify()
             if await self.policy.try_skip(is_forced=False):
-                continue  # the connection may have changed during the search
+                continue  # start over, because a reconnect during the search calls for a new verification
             self.error = ""
             last = self.policy.apply_early()
             if known.fold.sequence >= first_target:
@@ -192,7 +198,9 @@ class CatchUp:
         try:
             await self._log.verify(sequence, clock.reading)
         except HistoryRemovedError:
-            # A filtered tailer can continue if no removed message was for its streams. Its next skip checks that.
+            # Retention has removed the message, so it cannot be compared. That is fatal for a tailer of the whole log.
+            # A filtered tailer has lost nothing unless a removed message belonged to one of its streams, and its next
+            # `try_skip` checks for that.
             if self.policy.needs_every_message:
                 raise
         self._verified_on = generation

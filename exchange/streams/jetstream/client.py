@@ -54,7 +54,7 @@ _SAMPLE_TIMEOUT_S, _SAMPLE_SENDS = 3.0, 12
 _DRAIN_TIMEOUT_S = 0.25
 """How long the owner of a released stream delays its answer to a probe, so that its last records can become durable."""
 _SILENCE_GAP_S = 5.0
-"""The longest gap between two unanswered probes of an owner that still counts as one continuous silence."""
+"""The longest time between two unanswered probes of an owner for which its silence still counts as continuous."""
 _HELD, _FREE = b"held", b"free"
 log = logger()
 
@@ -71,7 +71,7 @@ class _Partition:
         self._connection = connection
         self._deliveries: list[asyncio.Task[None]] = []
         self._unshared: list[JetStreamPublication] = []
-        """The replicas' publications that are not open yet. One task opens them, and runs until this list is empty."""
+        """The replicas' publications that are not open yet. The task `_share_all` runs while this list is not empty."""
 
     @property
     def reason(self) -> str:
@@ -109,7 +109,10 @@ class _Partition:
             self._connection.spawn(self._share_all())
 
     async def _share_all(self) -> None:
-        """Open the pending publications in limited batches. One news item can open a stream for every member."""
+        """Open the pending publications, a limited number at a time.
+
+        The limit is needed because one news item can open a stream for every member.
+        """
         while publications := self._unshared[:ROUND_STREAMS]:
             await retry_until_connected(partial(self.tailer.start_following, [each.name for each in publications]))
             await self._share_round(publications)
@@ -195,7 +198,8 @@ class JetStreamClient:
         known, identity = partition.tailer.known, self._ownership.identity
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
             await known.wait_for_change()
-        # Check the fold's streams too. A cancelled claim may still have succeeded, and then has no publication.
+        # Look for owned streams in the fold too, and not only among the publications. If a task was cancelled while it
+        # claimed a stream, the claim may still have succeeded, although no publication was created.
         names = dict.fromkeys((*partition.outbox.publications, *known.fold.streams))
         owned = [name for name in names if known.state_of(name).owner == identity]
         for name in owned:
@@ -246,8 +250,8 @@ class JetStreamClient:
     async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
         """Claim a stream, and retry until its owner has released it or is gone.
 
-        The wait is logged as a warning, unless `takes_turns` says that waiting is routine. That is so for a stream that
-        several processes write one after the other, such as the nodes at start-up.
+        The wait is logged as a warning, unless `takes_turns` is set. `takes_turns` means that waiting is routine,
+        because several processes write the stream one after the other, as the nodes do at start-up.
         """
         report, logged = log.info if takes_turns else log.warning, ""
         while True:
@@ -344,7 +348,8 @@ class JetStreamClient:
         if first >= known.fold.end_of(stream):
             return StreamBatch([], is_last=True)
         payloads = await opened.stream_reader.read(known.fold, stream, first, max_records)
-        # The server may be ahead of the fold, and a caller must not see records before its subscription does.
+        # Cut the batch off at the stream's end in the fold. The server may have returned newer records, and a caller
+        # must not get a record from this method before its subscription has received that record.
         end = known.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
@@ -436,7 +441,8 @@ class Ownership:
     ) -> StreamFold:
         """Make this client a stream's owner, and return the stream's state. Raises ClaimRejectedError.
 
-        The caller must open its publication before it next awaits, or a probe would find the stream free.
+        The caller must open its publication before it next awaits. Otherwise this client could answer another process's
+        probe meanwhile, find no open publication, and report the stream as free.
         """
         key = tailer.log.partition, stream
         while key in self._claiming:  # noqa: ASYNC110 - concurrent claims of one stream are rare
@@ -472,14 +478,17 @@ class Ownership:
     async def _check_owner_is_gone(self, owner: tuple[str, str], probe: _Probe) -> None:
         """Raise ClaimRejectedError unless the owner has released the stream, or has been silent for long enough."""
         process = owner[0]
-        while not self._connection.connected:  # noqa: ASYNC110 - the owner's silence must not be this client's outage
+        # Probe only while connected. Otherwise this client's own outage would be counted as silence of the owner.
+        while not self._connection.connected:  # noqa: ASYNC110 - the connection has no event to wait for
             await asyncio.sleep(RETRY_S)
         subject, sent_at = self._connection.subjects.owner(*owner), time.monotonic()
         answer = None
         try:
             answer = await self._connection.request(subject, msgspec.msgpack.encode(probe), _PROBE_TIMEOUT_S)
         except NoRespondersError:
-            if process == self._connection.process:  # an earlier run of this same process, which has exited
+            # Nothing listens for the owner's probes. If the owner has this process's name, it was an earlier run of
+            # this process and has exited, so the stream is free at once.
+            if process == self._connection.process:
                 return
         except ConnectionError:
             pass

@@ -74,7 +74,7 @@ class _Request:
     def __init__(self, is_last: Callable[[Msg], bool]) -> None:
         self.is_last = is_last
         self.replies: list[Msg] = []
-        """The replies so far. If the request was sent more than once, only the first send to be answered counts."""
+        """The replies so far. If the request was sent more than once, they all belong to the first answered send."""
         self.answered_at: MonotonicSeconds = 0.0
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """Resolves to True when the last reply has arrived, or to False if the connection is lost."""
@@ -128,7 +128,7 @@ class Connection:
         """The callbacks that run at each beat, which is twice a second."""
         self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
         self._changed_subjects: set[str] = set()
-        """The subjects that may still have to be subscribed or unsubscribed at the server, to match `_handlers`."""
+        """The subjects whose handler was added or removed, and whose subscription at the server is not updated yet."""
         self._requests: dict[str, _Request] = {}
         self._request_ids = itertools.count()
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
@@ -168,7 +168,7 @@ class Connection:
         self._has_work.set()
         if self._connecting is not None and self.connected:
             await asyncio.wait((self._connecting,), timeout=2 * CLOSE_TIMEOUT_S)
-        while self._tasks:  # nats-py swallows a cancellation in several places
+        while self._tasks:  # cancel repeatedly, because nats-py can swallow a cancellation
             for task in self._tasks:
                 task.cancel()
             await asyncio.wait(self._tasks, timeout=_RETRY_S)
@@ -176,7 +176,8 @@ class Connection:
             await self._better.close()
         self.reason = "closed"
         if self.failed.done() and not self.failed.cancelled():
-            self.failed.exception()  # otherwise asyncio prints a traceback for a failure that no user awaited
+            # Mark the exception as retrieved. Otherwise asyncio prints its traceback if nobody has awaited `failed`.
+            self.failed.exception()
 
     def fail(self, error: BaseException) -> None:
         """Complete `failed` with an error, and stop all work."""
@@ -195,7 +196,7 @@ class Connection:
 
     def _on_task_failure(self, error: Exception) -> None:
         if is_unexpected(error):
-            log_failure(error)  # not every user of a connection waits for `failed`
+            log_failure(error)  # log it here, because the connection's user may never await `failed`
         self.fail(error)
 
     # --- messages
@@ -250,7 +251,7 @@ class Connection:
         or while they may be queued behind other incoming messages.
 
         A request that seems lost is sent again, about `max_sends` times in all. If `payload` is a function, it is
-        called for each send with `ResendPolicy.batch_divisor`, so that a retry can ask for a smaller batch.
+        called for each send, with the number by which to divide the batch size. A retry thus asks for a smaller batch.
         """
         if self.reason:
             raise ConnectionError(self.reason)
@@ -355,7 +356,9 @@ class Connection:
                 await asyncio.sleep(_RETRY_S)
                 continue
             if lost is not None:
-                self.doubt_server()  # a reconnect takes any server, without checking that it reaches the leaders
+                # A reconnect takes the first server that accepts, even one that is cut off from the leaders. So look
+                # for a better server right away.
+                self.doubt_server()
             self.is_cluster_unreachable, lost, logged = False, link.url, ""
             try:
                 await self._use(link)
@@ -372,7 +375,8 @@ class Connection:
         if len(self.address.servers) > 1:
             tasks.append(self.spawn(self._review_server(link)))
         try:
-            # Poll, because nats-py reports no event when it loses a connection whose send buffer does not drain.
+            # Poll `is_connected`. If the connection is lost while the send buffer cannot drain, nats-py calls no
+            # callback.
             while client.is_connected and not any(task.done() for task in tasks):
                 await asyncio.wait(tasks, timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
                 link.note_progress()
@@ -390,8 +394,8 @@ class Connection:
     async def _review_server(self, link: ServerLink) -> None:
         """Keep looking for a better server than the current one. Return after storing one in `_better`.
 
-        A process also moves back to its own node's server once that server works again. If it stayed with another
-        node's server, the loss of that other node would interrupt it.
+        A process also moves back to its own node's server once that server works again. If the process stayed with
+        another node's server, a failure of that other node would interrupt the process.
         """
         while not _is_cancelled():
             received = link.client.stats["in_msgs"]

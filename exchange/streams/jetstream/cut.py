@@ -19,7 +19,7 @@ from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
 
 _STAGES = (SESSION, COMMAND), (STATE,), (PartitionKind.USER,), (CLEARING,), (PartitionKind.SYMBOL,)
 READINGS = len(_STAGES) + 2
-"""The number of times that all ends are read: before the stages, once for each, and after them."""
+"""How many times the ends of all logs are read: once before the stages, once in each stage, and once afterwards."""
 
 Readings = Sequence[Mapping[str, int]]
 """A list of readings, each with the last sequence number of every log. Successive readings do not overlap in time."""
@@ -57,9 +57,13 @@ def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: 
         if not isinstance(attempt := entry.attempt, Append | Claim):
             continue
         partition, stream, own = attempt.partition, attempt.stream, _find_reading(attempt.partition)
-        if entry.sequence > readings[own][partition]:  # outside the cut, but its effects may be inside
+        if entry.sequence > readings[own][partition]:
+            # The entry is outside the cut. If it is a claim on a journal or an operator's command, its effects in other
+            # partitions may be inside the cut.
             crosses = partition == SESSION if isinstance(attempt, Claim) else writers.is_operator(partition, stream)
-        # This entry is inside the cut. If a decoder of another partition wrote it, its cause may be outside.
+        # The entry is inside the cut. If its writer is a decoder that reads another partition, the entry's cause may be
+        # outside the cut. The cause is surely inside only if the entry was already stored at the reading before the one
+        # that fixed the source partition's end.
         elif (source := writers.find_input(partition, stream)) not in (None, partition):
             assert source is not None
             crosses = entry.sequence > readings[_find_reading(source) - 1][partition]

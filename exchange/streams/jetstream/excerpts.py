@@ -31,13 +31,14 @@ from exchange.streams.jetstream.subjects import is_permanent_stream
 PLAN_LOG = "venue"
 """The name of the plan log, which is a start-up stream of the command partition.
 
-It is not a permanent stream, and so has no placements. Retention removes nothing from the command partition anyway.
+The plan log is never removed, because retention spares the whole command partition. But it does not count as a
+permanent stream, so the fold keeps no placements for it.
 """
 _CONCURRENT_REQUESTS = 32
 
 
 class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A message that has appended records, and where the fold has put them."""
+    """An `Append` from the log, with the placement that gives its records their partition positions and time."""
 
     placement: Placement
     attempt: Append
@@ -71,7 +72,7 @@ class StartupReader:
         self._is_excerpted = _have_all(fold.excerpts, self._ends)
         self._missing: Excerpt | None = None
         self._placing = self._view
-        """The fold whose placements `_try_placements` used last."""
+        """The fold that has the placements around `position`. It is cached, to save a search of the index per batch."""
         self._cursor: PartitionFold | None = None
         """The fold at which `_search` stopped, and from which its next call continues."""
 
@@ -223,12 +224,13 @@ async def update_excerpts(connection: Connection, log: NatsLogReader, fold: Part
     floor = log.floor.fold
     if not needs_excerpts(fold, floor):
         return
-    listed = (await log.find_fold()).excerpts  # another indexer may have done the work
+    listed = (await log.find_fold()).excerpts  # another indexer may already have stored them
     if listed and listed[-1].end <= fold.end:
         fold.excerpts = listed
         if not needs_excerpts(fold, floor):
             return
-    # Rewrite the last excerpt together with the new records, so that every excerpt but the last is full.
+    # Drop the last excerpt from the list, and write its records again together with the new records. Every excerpt but
+    # the last is thus full. If retention is removing any excerpt, write them all again.
     excerpts = [] if has_expired_excerpts(fold, floor) else fold.excerpts[:-1]
     reader = StartupReader(fold, _list_startup_ends(fold), Position(excerpts[-1].end if excerpts else 0))
     content: list[PlacedAppend] = []

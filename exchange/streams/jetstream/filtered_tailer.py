@@ -6,13 +6,13 @@ behind.
 
 The fold is still needed in two cases: if a message cannot be applied to its stream alone, as after a loss, and if a
 caller needs partition positions. For these cases, a filtered tailer contains a `LogTailer` of the whole log, and
-changes one step of its catch-up. The fold first *skips* ahead to an index entry: the last entry that precedes every
-unseen record or claim of the followed streams. From there, it reads every message. So any loss is repaired in the same
-way, and the listener gets each record of a followed stream once, in order.
+changes one step of its catch-up: the fold first *skips* ahead to an index entry. It skips as far as it can without
+passing a record or claim of a followed stream that the tailer has not seen. From there, the fold reads every message.
+So any loss is repaired in the same way, and the listener gets each record of a followed stream once, in order.
 
 A lost message is detected when the stream's next message names an unknown predecessor. But if the lost message was the
-stream's last, there is no next message. The log's end does not reveal the loss either, because the other streams move
-that end. So the tailer regularly searches the log for new messages of its silent streams.
+stream's last, there is no next message. A probe of the log's end does not reveal the loss either, because the log also
+grows with the other streams' messages. So the tailer regularly searches the log for new messages of its silent streams.
 
 If the process comes to need every stream, or too many streams, the tailer becomes *whole*: it stops filtering for good.
 The `LogTailer` then subscribes to all live messages, and continues with the same fold.
@@ -44,12 +44,16 @@ The reason is that nats-py runs a task for each subscription.
 _REVIEW_S = 10.0
 """The interval at which the tailer drops unused streams, and checks the rest against the last index entry."""
 _MAX_LAG_MESSAGES = 10_000
-"""The most messages by which the fold may trail the log's end after a skip. Beyond that, it fetches messages.
+"""The most messages by which the fold may trail the log's end after a skip. Beyond that, the tailer fetches messages.
 
-This matters while no indexer writes index entries. The next operator command would have to wait for the whole lag.
+While no indexer writes index entries, the fold has nothing to skip to, and would fall further and further behind. The
+next operator command needs the fold, and would have to wait until all those messages were fetched.
 """
 _RECENT_SKIP_S = 1.0
-"""The minimum time between two searches of the index. An earlier search would cost more than the skip would save."""
+"""The minimum time between two searches of the index.
+
+Within this time, the log grows so little that fetching its new messages is cheaper than searching the index.
+"""
 
 
 class StreamNeeds(Protocol):
@@ -77,7 +81,7 @@ class _Scope(Enum):
 class FilteredTailer:
     """Keeps the followed streams in `known` up to date. It follows no stream at first.
 
-    While it filters, it replaces its inner `LogTailer` as the `CatchUpPolicy`.
+    While this tailer filters, it is the `CatchUpPolicy` of the inner `LogTailer`'s catch-up.
     """
 
     needs_every_message = False
@@ -127,7 +131,9 @@ class FilteredTailer:
             elif not self._followed.names.issuperset(streams):
                 for stream in streams:
                     self._followed.subscribe(stream)
-                await self.sync()  # sync before following them, so that the fold can skip their old messages
+                # Sync before the streams count as followed. The fold never skips unseen records of a followed stream,
+                # so it would otherwise have to read all of their old records.
+                await self.sync()
         if not self._whole.is_open:
             await self.sync()
         for stream in streams:
@@ -136,8 +142,10 @@ class FilteredTailer:
     async def start_following_all(self) -> None:
         """Stop filtering, and receive the whole log from now on. Raises like `sync`."""
         if self._scope is _Scope.FOLLOWED_STREAMS and self._whole.is_open:
-            await self.sync()  # skip ahead first, because a tailer of the whole log cannot skip
-        if self._scope is _Scope.FOLLOWED_STREAMS:  # another caller may have been faster
+            # Sync while the tailer still filters, so that the fold can skip ahead. A tailer of the whole log would have
+            # to read every message that the fold lacks.
+            await self.sync()
+        if self._scope is _Scope.FOLLOWED_STREAMS:  # another caller may have switched during the sync
             self._scope = _Scope.WHOLE_LOG
             self._followed.drop_all()
             self._catch_up.drop_early()
@@ -153,11 +161,14 @@ class FilteredTailer:
             assert message.headers is not None
             live = LiveMessage(self.log.parse(message), stream, int(message.headers.get("Nats-Last-Sequence", 0)))
             self._whole.probe.on_leader_heard()
-            if not self._is_new(live):  # a catch-up fetched it first, or the log was replaced
+            if not self._is_new(live):
+                # This sequence number has already been applied. Usually a catch-up has fetched the message first. But
+                # the log may also have been replaced by an older copy, so verify the log.
                 self._catch_up.doubt_log()
             if self._catch_up.needs_verifying or not self._try_ahead(live):
                 self._catch_up.keep_early(live)
-        except Exception as error:  # nats-py would only log it
+        except Exception as error:
+            # Fail the connection, because nats-py would only log an exception from a handler.
             self._connection.fail(error)
 
     def _is_new(self, live: LiveMessage) -> bool:
@@ -185,9 +196,9 @@ class FilteredTailer:
             self._catch_up.start()  # a catch-up checks the followed streams against the last index entry
 
     async def _find_lost_message(self, awaited: Collection[str]) -> None:
-        with suppress(ConnectionError):  # the probe of the leader reports an outage
+        with suppress(ConnectionError):  # ignore an outage here, because `LeaderProbe` reports it
             if await self._followed.has_lost_message(awaited, self.known.sequence_of):
-                await self.sync()  # later messages may have been lost too
+                await self.sync()  # fetch up to the log's end, because later messages may be lost too
 
     # --- the policy of a catch-up
 
@@ -201,9 +212,10 @@ class FilteredTailer:
         return is_due
 
     async def _skip_unfollowed(self) -> None:
-        """Move the fold to the last index entry that precedes every unseen record or claim of the followed streams.
+        """Move the fold to the latest index entry that it can reach without missing anything of a followed stream.
 
-        Raises HistoryRemovedError if retention has removed such a record or claim.
+        The fold must not pass a record or claim of a followed stream that the tailer has not seen. Raises
+        HistoryRemovedError if retention has removed such a record or claim.
         """
         known = self.known
 

@@ -25,8 +25,9 @@ _MAX_PLACEMENTS = 1024
 _KEPT_PLACEMENTS = 256
 """The number of newest placements that a fold keeps when it drops the old ones.
 
-Dropped placements must remain available in the index entry. The newest ones may be missing there, because more messages
-can be stored between the encoding of an entry and its arrival in the log.
+A fold drops placements when it reaches an index entry, because readers can find them in that entry from then on. But
+the entry may lack the newest placements: the log can store more messages while the entry is on its way from the
+indexer.
 """
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 """The amount of log between two index entries, in messages or in bytes, whichever is reached first.
@@ -34,11 +35,15 @@ _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
 A reader starts from an index entry, so it folds up to about this much before it reaches the record that it wants.
 """
 _LOG_BYTES_PER_INDEX_BYTE = 10
-"""The minimum ratio of log bytes to index bytes. It keeps large index entries from taking over a tenth of the log."""
+"""The bytes by which a log must grow between two index entries, for each byte of the earlier entry.
+
+Large entries are thus written less often, and the index takes up at most a tenth of the log.
+"""
 _TRIMMED = b"trimmed:"
 """The prefix of an index entry from which old placements have been dropped.
 
-It makes release 1.2 ignore the entry. That release expects all placements, and would miss the dropped ones' records.
+The prefix makes release 1.2 ignore the entry. Release 1.2 expects an entry to have all placements, so it would miss the
+records whose placements were dropped.
 """
 
 
@@ -58,8 +63,8 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
     def apply(self, attempt: Attempt) -> int:
         """Apply an attempt, and return how many records it appends. These are always the attempt's last records.
 
-        An append that would leave a gap is ignored. It is not an error, because a leader election can lose the
-        preceding message. The writer then resends both.
+        An append that starts beyond the stream's end is ignored. That is not an error, because a leader election can
+        lose the preceding message. The writer then resends both messages.
         """
         if isinstance(attempt, Append):
             if attempt.fencing_token != self.fencing_token:
@@ -116,8 +121,8 @@ class PartitionFold(msgspec.Struct, array_like=True):
 
     - `clock` derives venue time from the leaders' timestamps.
     - `sequencing_time` is the sequencing time of the last record.
-    - `placements` locates the records of permanent streams, from the position `placed_from` on. Older placements are in
-      earlier index entries and in the floor.
+    - `placements` locates the records of the permanent streams, which retention never removes. It starts at the
+      position `placed_from`. Older placements are in earlier index entries and in the floor.
     - `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
     - `lost_ranges` are the positions that restores have skipped.
     - `excerpts` is not derived from the attempts. An indexer sets it, so that its index entries list the excerpts.

@@ -24,11 +24,11 @@ class FollowedStreams:
         self._log = log
         self._on_message = on_message
         self._recent: set[str] = set()
-        """The streams that were in use at the last call of `drop_unused`, or have been since."""
+        """The streams that were in use at the last call of `drop_unused`, or have been used since that call."""
         self._heard: set[str] = set()
         """The streams that have had a message since the last call of `has_lost_message`."""
         self._unchecked: deque[str] = deque()
-        """The streams without a subscriber that `has_lost_message` has yet to check in its current round-robin pass."""
+        """The silent streams without a subscriber, in the order in which `has_lost_message` will check them."""
 
     def add(self, stream: str) -> None:
         """Follow a stream, or note that it is still in use."""
@@ -74,7 +74,8 @@ class FollowedStreams:
         """
         silent, self._heard = self.names - self._heard, set()
         streams = silent.intersection(awaited) | self._pick_next(silent.difference(awaited))
-        # One request covers all permanent streams, which are silent nearly always.
+        # Check all permanent streams with one wildcard request. They are nearly always silent, so each would otherwise
+        # need its own request in every call.
         permanent = self._connection.subjects.log(self._log.partition, "permanent.>")
         groups: dict[str, list[str]] = {}
         for stream in sorted(streams):
@@ -82,7 +83,8 @@ class FollowedStreams:
             groups.setdefault(subject, []).append(stream)
         for subject, group in groups.items():
             found = await self._log.find_first(subject, min(map(sequence_of, group)) + 1)
-            if found is not None and found > min(map(sequence_of, group)):  # it may have arrived meanwhile
+            # Call `sequence_of` again, because the message may have arrived live during the request.
+            if found is not None and found > min(map(sequence_of, group)):
                 return True
         return False
 

@@ -34,9 +34,10 @@ _LAGGING_ROUNDS = 5
 Under load, every follower lags for a moment now and then.
 """
 _HEARD_S = 4.0
-"""How recently a neighbour must have heard from the server for its routes to count as jammed.
+"""The longest silence of the server, as seen from its neighbours, for which its routes can count as jammed.
 
-A server that is silent for longer is cut off or stopped. It then disturbs no other server, and needs no suspension.
+Jammed routes deliver answers late, but they do deliver them. A server that is silent for longer is cut off or stopped.
+It then disturbs no other server, and needs no suspension.
 """
 _PAUSE_S = 5.0
 """The pause before a handover is repeated, or before a link that has passed its tests is tested again."""
@@ -47,7 +48,7 @@ class _Peers:
 
     def __init__(self, server: str, partitions: Iterable[str], links: Iterable[str]) -> None:
         self.groups: dict[str, set[str]] = {partition: set() for partition in partitions}
-        """The servers that store each partition's log. They are cached, because a stalled leader stops answering."""
+        """The servers that store each partition's log. They are cached, because a stalled leader cannot be asked."""
         self._server = server
         self._answering: dict[str, list[str]] = {link: [] for link in links}
         """For each link, the servers that answered in time in the latest measurement, fastest first."""
@@ -78,8 +79,9 @@ class _Peers:
     def list_fit(self, now: MonotonicSeconds) -> set[str]:
         """Return the servers that could take over from the node's own server.
 
-        This uses only data that has already arrived, because a slow link would delay a request. A server that lags only
-        behind the node's own server still counts as fit, because the node's own server is the likely cause.
+        This uses only data that has already arrived, because a slow link would delay a request. A server is unfit if
+        its disk has stalled, or if it lags behind a leader. But lag behind the node's own server does not count,
+        because the node's own server is the likely cause.
         """
         unfit = {it.server for it in self.list_bulletins(now) if it.is_stalled or it.lags_behind - {self._server}}
         return self.list_answering() - unfit
@@ -103,7 +105,10 @@ class GuardPolicy:
         self._response: StallResponse | None = None
         """How a fault is being handled, or None if there is none."""
         self._owes_resume = False
-        """Whether the server has been suspended and not yet resumed. A resume is retried if it finds no process."""
+        """Whether the server has been suspended and not yet resumed.
+
+        It stays set if a resume does not find the server's process, so that the next round tries again.
+        """
         self._syncs = Comparison()
         self._sync_s = 0.0
         self._links = {link: LinkPolicy() for link in links}
@@ -131,7 +136,8 @@ class GuardPolicy:
     def step(self, observation: Observation, now: MonotonicSeconds) -> list[Action]:
         """Record an observation, and return what to do about it."""
         match observation:
-            case events.Started():  # the previous indexer may have been killed while the server was suspended
+            case events.Started():
+                # Resume the server in any case. The previous indexer may have suspended it, and then been killed.
                 return [events.Resume()]
             case events.Stopped():
                 return [events.Resume()] if self._owes_resume else []
@@ -205,7 +211,9 @@ class GuardPolicy:
     def _observe_logs(self, logs: Mapping[str, LogInfo]) -> None:
         for partition, info in logs.items():
             self._peers.groups[partition] = info.list_servers()
-        working = [info for info in logs.values() if info.shows_quorum]  # ignore logs that already have no quorum
+        # Take lag only from the logs whose leader has a quorum. A leader that is cut off reports even healthy followers
+        # as lagging.
+        working = [info for info in logs.values() if info.shows_quorum]
         self._lagging = {server for info in working for server in info.list_lagging()}
         leaders = {str(info.leader) for info in working if self._server in info.list_lagging()}
         self._lagging_rounds = {leader: self._lagging_rounds.get(leader, 0) + 1 for leader in leaders}
@@ -219,7 +227,8 @@ class GuardPolicy:
                 return self._decide(self._peers.are_quorum(self._peers.list_fit(now)), now)
             if not ended.reaches_only_further_servers:
                 return self._decide(None, now)
-        # Several disks can stall at once, so ask each other node whether its own disk is healthy.
+        # Ask each other node whether its own disk and server are healthy. Several disks can stall at once, and a server
+        # with a stalled disk must not count towards the quorum.
         return [events.AskSoundness(self._peers.list_servers())]
 
     def _decide(self, has_quorum_without: bool | None, now: MonotonicSeconds) -> list[Action]:
@@ -228,7 +237,7 @@ class GuardPolicy:
 
     def _apply_decision(self, now: MonotonicSeconds) -> list[Action]:
         if self._suspension.suspends:
-            return [events.Suspend()]  # in each round, because the server may have been restarted
+            return [events.Suspend()]  # repeat it in each round, because the server may have been restarted
         send_bulletin = self._conclude_round(StallResponse.NEEDED if self._has_fault else None, now)
         return [events.Resume(), send_bulletin] if self._owes_resume else [send_bulletin]
 
@@ -260,7 +269,8 @@ class GuardPolicy:
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
         for link in self._links.values():
-            # Skip a server that does not answer at all, because other checks report that.
+            # An infinite time means that the server does not answer at all. Do not report that as slowness, because
+            # other health checks report it.
             if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):
                 return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
         return None
@@ -273,7 +283,9 @@ class GuardPolicy:
     def _plan_link_test(self, link: str) -> list[Action]:
         if not self._network.needs_transfers:
             return []
-        if self._suspension.suspends:  # only this node's own transfer can show that the congestion is over
+        if self._suspension.suspends:
+            # Test only this node's own link. The server is already suspended, so the one question is whether that link
+            # has recovered, and no comparison with a neighbour is needed.
             return [events.ProbeLink(link, neighbour=None)]
         return [events.ProbeLink(link, self._peers.name_neighbour(link))]
 

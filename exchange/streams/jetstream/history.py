@@ -30,14 +30,15 @@ from exchange.streams.jetstream.messages import NatsLogEntry
 from exchange.streams.jetstream.stream_reader import StreamReader
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
-"""How many folds from the ends of recent reads are cached per partition, and how near one must be to be reused.
+"""The number of folds that are cached per partition, and the distance in records within which one is reused.
 
-A read continues from a cached fold if it starts at most _NEAR_RECORDS after that fold's end.
+Each read caches the fold at which it ended. A later read continues from that fold if it starts at most _NEAR_RECORDS
+records further on.
 """
 _CACHED_BATCHES = 4
 """The number of recent reads whose first batch is cached.
 
-The last ten steps of a binary search over the records all need the same batch.
+The cache serves a binary search over the records, whose last ten steps all read the same batch.
 """
 _UNAVAILABLE_S = 15.0
 """How long a read is retried. It outlasts a leader election."""
@@ -148,7 +149,9 @@ class JetStreamHistory(FoldedHistory):
         try:
             self.refresh()
         except BaseException:
-            self._thread.stop()  # the finalizer would not run, because the traceback keeps this object alive
+            # Stop the thread here. The exception's traceback keeps this object alive, so the finalizer would not stop
+            # the thread.
+            self._thread.stop()
             raise
 
     def refresh(self) -> None:
@@ -164,7 +167,8 @@ class JetStreamHistory(FoldedHistory):
             raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._venue}")
         created = list_created_partitions(found[COMMAND][0]) if COMMAND in found else set()
         for name in sorted((created | self._folds.keys()) & (calls.keys() - found.keys())):
-            # An indexer may have created the log between the two requests.
+            # This log should exist, but was not found. Ask again before reporting it as deleted. An indexer may have
+            # created it just after the first request, and before the command partition's list of logs was read.
             if (captured := self._thread.submit(name, partial(_capture, None)).result()) is None:
                 raise deleted_log_error(self._venue, name)
             found[name] = captured
@@ -292,14 +296,15 @@ class _Worker:
             await self._stopping.wait()
             await self._connection.close()
             if self._connection.failed.done():
-                self._connection.failed.exception()  # `read` has reported it
+                self._connection.failed.exception()  # mark it as retrieved, because `read` reports the failure
 
         with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
             runner.run(stay_connected())
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self._stopping.set)
-        if threading.current_thread() is not self._thread:  # the garbage collector can run on any thread
+        # A thread cannot join itself. The garbage collector can call this method on any thread, even the worker's own.
+        if threading.current_thread() is not self._thread:
             self._thread.join()
 
     async def read(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> _Result:
@@ -341,7 +346,7 @@ class ReaderThread:
         self._address = address
         self._process = process
         self._workers: list[_Worker] = []
-        """The running worker, if any. The finalizer shares this list."""
+        """The running worker, if any. The finalizer holds this list, because it must not refer to `self`."""
         weakref.finalize(self, _stop_workers, self._workers)
 
     def __reduce__(self) -> tuple[type["ReaderThread"], tuple[JetStreamAddress, str]]:

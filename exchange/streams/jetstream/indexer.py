@@ -51,29 +51,30 @@ from exchange.telemetry.status import (
 )
 
 _POLL_S = 0.1
-"""The silence after which a log is polled.
+"""The time without news from a log's leader after which the indexer polls the log.
 
-It is shorter than the interval of the connection's periodic checks, so each of those checks polls all logs.
+The connection checks for such silence twice a second. This value is shorter, so every check polls all logs.
 """
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
 """The interval between checks of the logs, and how long a SuspectedLogError must persist before it is raised."""
 _SHORTENED_S = 30.0
-"""How long the leader must report a shorter log than this indexer has read before that is an error.
+"""How long a log may seem to end before a message that this indexer has read. After that, the indexer fails.
 
-A deposed leader also reports an old end, but only until it steps down.
+The delay allows for a deposed leader, which reports an outdated end until it steps down.
 """
 _IDLE_S = 3600.0
 """The interval at which an idle log gets an index entry.
 
-Without any message for a long time, the fold would mistake the next timestamp for a jump of the leader's clock.
+If a log had no message for a long time, the fold would mistake the next message's timestamp for a jump of the leader's
+clock.
 """
 _EXCERPT_RETRY_S = 30.0
 """The interval between attempts to store excerpts. Each attempt also appends an index entry."""
 _SUMMARIES = "summaries"
 """The last token of the subject on which an indexer receives summaries.
 
-The subject has the form of `Subjects.owner`, with this token as the instance, because every NATS user already has
-permission to publish there.
+The subject is built with `Subjects.owner`, with this token in place of the instance. Every NATS user may already
+publish on those subjects, so summaries need no permission of their own.
 """
 _Result = TypeVar("_Result")
 log = logger()
@@ -121,14 +122,16 @@ class _IndexedPartition:
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
         is_due = is_index_entry_due(self._messages, self._bytes, self._index_bytes)
-        # Wait until the fold has caught up, because another indexer may already have written the entry.
+        # Write an entry only if the fold has reached the log's end. Otherwise another indexer's entry may be among the
+        # messages that are still unread.
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._is_entry_due.set()
 
     def check_clock(self, now: MonotonicSeconds, accepts_clock: bool) -> None:
         """Log when venue time starts or stops agreeing with the leader's clock, and give an idle log an index entry."""
         clock = self.tailer.fold.clock
-        # While the clock looks wrong, write entries often. Only a new message's timestamp can show a correction.
+        # While the leader's clock looks wrong, give an idle log an index entry every few seconds. The fold sees that
+        # clock only in the timestamps of new messages, so it could not otherwise notice a correction.
         is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
         if now - self._active_at > (_IDLE_S if is_plausible else _CHECK_S / 2) and self._connection.connected:
             self._is_entry_due.set()
@@ -136,7 +139,7 @@ class _IndexedPartition:
             self._clock_agreed = clock.agrees
             if clock.agrees:
                 log.info("clock agrees", partition=self.tailer.fold.partition)
-            elif accepts_clock:  # the step needs no operator
+            elif accepts_clock:  # not an error, because this venue accepts clock steps without an operator
                 log.info("clock stepped", partition=self.tailer.fold.partition)
             else:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
@@ -154,7 +157,7 @@ class _IndexedPartition:
             self._is_entry_due.set()  # excerpts are missing after a restore, or if an earlier release indexed the log
         while True:
             await self._is_entry_due.wait()
-            if self.tailer.is_paused:  # its fold is out of date
+            if self.tailer.is_paused:  # a paused tailer's fold is out of date, so write no entry
                 self._is_entry_due.clear()
                 continue
             await self._update_excerpts()
@@ -271,7 +274,10 @@ class Indexer:
         may_be_new: bool = True,
         on_logs_ready: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`on_logs_ready` is called with the result of `check_venue_id`, before any other process may use the logs."""
+        """`on_logs_ready` is called before any other process may use the logs.
+
+        Its argument is the venue ID that is derived from the creation time of the command partition's log.
+        """
         self._may_be_new = may_be_new
         self._on_logs_ready = on_logs_ready
         self.is_ready = False
@@ -329,8 +335,8 @@ class Indexer:
     def _share_reading(self, indexers: set[str]) -> None:
         """Divide the reading of the partitions among the indexers.
 
-        If a partition is assigned to this indexer, send its summaries to the indexers to which it is not assigned.
-        Otherwise stand by, in case the partition's summaries stop arriving.
+        This indexer reads the partitions that are assigned to it, and sends their summaries to the indexers that do not
+        read them. For every other partition, it stands by in case the summaries stop arriving.
         """
         connection, wanted = self._connection, dict[str, list[_IndexedPartition]]()
         for name, assigned in assign_indexers(self._partitions, indexers).items():
@@ -344,13 +350,14 @@ class Indexer:
 
     def _send_summaries(self, indexer: str, partitions: Sequence[_IndexedPartition]) -> None:
         message = msgspec.msgpack.encode([partition.summarize_own() for partition in partitions])
-        if len(message) <= self._connection.max_payload:  # otherwise that indexer reads the partitions itself
+        if len(message) <= self._connection.max_payload:  # without summaries, `indexer` reads the logs itself
             self._connection.publish(self._connection.subjects.owner(indexer, _SUMMARIES), message)
 
     async def _on_summaries(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             for summary in msgspec.msgpack.decode(message.data, type=list[Summary]):
-                # Ignore an unexpected summary. Assignments can differ while a new config is being rolled out.
+                # Ignore the summary of a partition that is unknown here, or that is assigned to this indexer. Indexers
+                # can disagree about the assignments while a new config is being rolled out.
                 partition = self._partitions.get(summary.partition.name)
                 if partition is not None and partition.merger is not None:
                     partition.merger.add(summary)
@@ -358,7 +365,7 @@ class Indexer:
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
         check_id = partial(check_venue_id, self._connection)
-        await self._retry(check_id)  # check first, so that a config of another venue creates no logs
+        await self._retry(check_id)  # check the ID first, so that another venue's config creates no logs
         await self._retry(partial(prepare_logs, self._connection, partitions, self._may_be_new))
         self._on_logs_ready(await self._retry(check_id))  # check again, in case the logs did not exist before
         for name in partitions:

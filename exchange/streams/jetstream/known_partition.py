@@ -1,8 +1,8 @@
 """What a process knows of one partition, and how the rest of the process learns of changes.
 
-A process knows the partition's fold. With a filtered tailer, it may also know some streams further than the fold does
-(`streams_ahead.py`). A message can thus be applied twice: first to its stream alone, and later by the fold. The
-listener gets the message only the first time.
+A process knows the partition's fold. A filtered tailer also applies new messages to single streams, before the fold has
+reached those messages (`streams_ahead.py`). A message can thus be applied twice: first to its stream alone, and later
+by the fold. The listener gets the message only the first time.
 
 Messages tend to arrive together, and a listener has work that it should do only once for all of them. So the messages
 that are applied in one iteration of the event loop form a batch. When a batch ends, the listener is told first, and
@@ -27,7 +27,7 @@ class FoldListener(Protocol):
         """Handle an entry that has just been applied, and the records that it appended."""
 
     def on_batch_end(self) -> None:
-        """Handle the end of the entries that arrived together."""
+        """Do the work that is needed once per batch. `on_entry` has been called for each entry of the batch."""
 
 
 class KnownPartition:
@@ -49,7 +49,7 @@ class KnownPartition:
         return sequence
 
     def state_of(self, stream: str) -> StreamFold:
-        """Return the latest known state of a stream. It stays current while the stream is followed."""
+        """Return the latest known state of a stream. It is up to date only if the tailer follows that stream."""
         return self.ahead.cursor_of(self.fold, stream).state
 
     def sequence_of(self, stream: str) -> int:

@@ -40,7 +40,10 @@ class LeaderProbe:
         self._loop = asyncio.get_running_loop()
         self._heard_at: MonotonicSeconds = float("-inf")
         self._probed_on = 0
-        """The `Connection.generation` in which the last probe was answered, or 0 if that probe failed."""
+        """The number of the connection on which the last probe was answered, or 0 if that probe failed.
+
+        If it differs from `Connection.generation`, there has been a reconnect or a failed probe since the last answer.
+        """
         self._is_due = asyncio.Event()
         connection.on_beat.append(self._on_beat)
 
@@ -73,10 +76,13 @@ class LeaderProbe:
         """Fetch the log's state from the leader, and start a catch-up if needed. Raises like `fetch_info`."""
         applied, generation = self._known.latest_sequence, self._connection.generation
         self.info = info = await self._reader.fetch_info()
-        if info.state.last_seq < applied:  # a deposed leader has answered, or the log has been replaced
+        if info.state.last_seq < applied:
+            # The log seems to end before a message that has been applied. Either a deposed leader has answered, or the
+            # log has been replaced. Verify the log to find out.
             self._catch_up.doubt_log()
-        # A filtered tailer normally ignores the log's end, because the new messages may all be for other streams. After
-        # an outage it catches up anyway, because it has probably missed messages.
+        # Decide whether to catch up with the log's end. A filtered tailer normally does not, because the new messages
+        # may all belong to streams that it does not follow. After an outage it does, because it has probably missed
+        # messages of the followed streams too.
         needs_end = self._catch_up.policy.needs_every_message or self._has_had_outage
         self._catch_up.start_if_behind(info.state.last_seq if needs_end else 0)
         self._probed_on = generation

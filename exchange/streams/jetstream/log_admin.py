@@ -67,7 +67,7 @@ def build_log_config(address: JetStreamAddress, partition: str) -> dict[str, obj
 def check_log_config(address: JetStreamAddress, partition: str, info: LogInfo) -> None:
     """Raise LogError if a log's configuration has been changed in a way that can lose messages."""
     required = _DEFAULTS | build_log_config(address, partition)
-    del required["metadata"]  # `fetch_info` checks it
+    del required["metadata"]  # `fetch_info` has already checked the metadata
     for key, expected in required.items():
         found = info.config.get(key, _DEFAULTS.get(key))
         if key == "num_replicas":
@@ -89,7 +89,7 @@ def list_created_partitions(command: LogInfo) -> set[str]:
 
 
 def add_created_partitions(command: LogInfo, partitions: Iterable[str]) -> dict[str, object]:
-    """Return the update of the command partition's log that records that `partitions` have logs."""
+    """Return the config of the command partition's log, with `partitions` added to its list of created logs."""
     created = " ".join(sorted(list_created_partitions(command).union(partitions)))
     return command.config | {"metadata": command.config["metadata"] | {_CREATED: created}}
 
@@ -166,8 +166,9 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
 async def check_venue_id(connection: Connection) -> str:
     """Check that the existing logs belong to this venue, and store the configured venue ID if they have none.
 
-    Return the ID derived from the command log's creation time, or "" if there are no logs. Logs that have no ID accept
-    only this derived ID. Raises ConnectionError, to be retried, or LogError.
+    If the logs have no ID yet, only one ID may be stored: the one derived from the creation time of the command
+    partition's log. Return that derived ID, or "" if there are no logs. Raises ConnectionError, to be retried, or
+    LogError.
     """
     log, configured = NatsLogReader(connection, COMMAND), connection.address.venue_id
     command = await _find_log(log)
@@ -192,7 +193,8 @@ async def prepare_logs(connection: Connection, partitions: Collection[str], may_
     found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
-    # A generation means that the venue has been restored or moved. Empty logs would make it issue its IDs again.
+    # Never create the first logs if the config has a cluster generation. The venue has then been restored or moved, and
+    # on empty logs it would issue its order and trade IDs a second time.
     if command is None and (generation := connection.address.generation):
         remedy = "run ordinal restore or ordinal move"
         raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; {remedy}")
@@ -238,7 +240,7 @@ async def configure_log(connection: Connection, action: str, log: NatsLogReader,
         error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)
     except ConnectionError as unanswered:
         raise ConnectionError(f"{failure}: {reason_of(unanswered)}") from unanswered
-    if error is None or error.err_code == _NAME_IN_USE:  # another indexer was faster
+    if error is None or error.err_code == _NAME_IN_USE:  # another indexer has just created the log
         return
     if error.err_code == _NOT_CLUSTERED:
         raise LogError(f"{failure}: {error.description}; use a cluster of {connection.address.replicas} servers")

@@ -47,13 +47,15 @@ class LogBuilder:
             else:
                 placement = Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
                 fold.placements.append(placement)
-            fold.sequence += 1  # not applied to the fold, because no reader folds the messages below a floor
+            # Only count the message, and do not apply it. No reader folds the messages below a floor.
+            fold.sequence += 1
             data = encode_attempt(self._build_append(run))
             self._messages.append(SavedMessage(fold.sequence, run.sequencing_time, MessageKind.ATTEMPT, data))
         fold.end, fold.sequencing_time, fold.lost_ranges = floor.end, floor.last_time, list(floor.lost_ranges)
         fold.streams = {name: StreamFold(end) for name, end in floor.stream_ends.items() if end}
         fold.clock = VenueClock()
-        # A placeholder at the floor's own sequence number. Retention always keeps that message, for readers to verify.
+        # Add an empty placeholder at the sequence number that the floor refers to. Readers fetch the message there to
+        # verify the log, so it must exist.
         self._add(floor.last_time, MessageKind.INDEX, PART)
         content = encode_floor(Floor(fold, tails))
         self._add(floor.last_time, MessageKind.FLOOR, self._split(content, len(content) > INLINE_FLOOR_BYTES))
@@ -85,7 +87,7 @@ class LogBuilder:
         return Append(self._fold.partition, run.stream, run.first, token, None, [(run.event_time, run.payloads)])
 
     def _pass_time(self, until: LogTimeNs) -> None:
-        """Add empty messages across a long idle period. Otherwise the fold would mistake the gap for a clock step."""
+        """Fill a long idle period with empty messages. Otherwise the fold would mistake it for a clock step."""
         if self._fold.clock.time:
             for time in range(self._fold.clock.time + MAX_CLOCK_STEP_NS, until, MAX_CLOCK_STEP_NS):
                 self._add(LogTimeNs(time), MessageKind.INDEX, PART)

@@ -45,13 +45,22 @@ from exchange.telemetry.log import logger
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
 """The size limits of a batch. The message that reaches either limit is the batch's last."""
 MESSAGES_PER_REQUEST = 4
-"""How many messages of a batch cost a process as much as one request for a single message."""
+"""The cost of one request for a single message, expressed as the number of batched messages that cost the same.
+
+A reader uses it to choose between fetching single messages and fetching a whole range.
+"""
 _REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
-"""How much of a log one request may make a server search."""
+"""The most bytes and the most messages that a server may have to search to answer one request."""
 _STEP_FACTOR = 8
-"""The growth factor of the steps in which an index search goes back from the log's end, before it bisects."""
+"""The factor by which each step of an index search is longer than the step before.
+
+The search steps backwards from the log's end, and bisects once it has passed its target.
+"""
 _ANY_SUBJECT = ">"
-"""The subject filter that matches every message. It is the only one whose matches a server counts without reading."""
+"""The subject filter that matches every message.
+
+A server counts the matches of each batch request. With any other filter, it has to read the log to count them.
+"""
 STORED_OVERHEAD_BYTES = 80
 """The bytes that a NATS server stores with each message, for its subject and header."""
 _SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
@@ -75,7 +84,7 @@ _CACHED_SUBJECTS = 4096
 RESTORING = "ordinal.restoring"
 """The metadata key that marks a log as still being filled. Its value identifies the backup or the move."""
 MOVING, MOVED = "ordinal.moving", "ordinal.moved"
-"""The metadata keys for a MoveNote. A move sets MOVING on the log that it is filling, and MOVED on the retired log."""
+"""The metadata keys that hold a move's MoveNote: MOVING on the new log while it is filled, and MOVED on the old log."""
 FORMAT_KEY = "ordinal.format"
 log = logger()
 
@@ -108,8 +117,9 @@ class StreamCursor(NamedTuple):
 class Floor(msgspec.Struct, array_like=True, frozen=True):
     """Says what retention keeps of a log: every message from the sequence number `fold.sequence` on.
 
-    `tails` lists the session journals of which older messages are kept too. Each is complete after its cursor. `fold`
-    has all placements since the start of the log, because the index entries that held them are removed.
+    Retention also keeps the last part of some session journals below the floor. `tails` gives the cursor at which each
+    such part begins. `fold` has all placements since the start of the log, because retention removes the older index
+    entries that held those placements.
     """
 
     fold: PartitionFold
@@ -157,7 +167,7 @@ class NatsLogReader:
         self.floor = Floor(PartitionFold(partition))
         """The latest floor that `fetch_floor` has fetched."""
         self.reach = _REACH_MESSAGES
-        """The most messages that one request may make a server search. `fetch_info` adapts it to their mean size."""
+        """The most messages that one request may make a server search. `fetch_info` lowers it if messages are large."""
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
         self._floor_subject = connection.subjects.floor(partition)
@@ -198,15 +208,17 @@ class NatsLogReader:
         if MOVED in metadata:
             if not self._connection.address.is_moving:
                 raise LogError(f"JetStream stream {self.name} {explain_retired(decode_note(metadata[MOVED]))}")
-            del required[FORMAT_KEY]  # a move overwrites the format, so that earlier releases refuse the log too
+            # Do not check the format of a retired log. The move has overwritten it, to make earlier releases refuse the
+            # log too.
+            del required[FORMAT_KEY]
         for key, expected in required.items():
             if (found := metadata.get(key)) != expected:
                 raise LogError(
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
-        # Accept a process whose config has no venue ID, because a new ID is rolled out one node at a time.
-        # `check_venue_id` is stricter.
+        # Compare the venue ID only if this process's config has one. A new ID is rolled out one node at a time, so some
+        # configs may still lack it. The indexer's `check_venue_id` is stricter.
         configured, stored = self._connection.address.venue_id, metadata.get(VENUE_ID, "")
         if configured and (problem := explain_other_venue(f"JetStream stream {self.name}", configured, stored)):
             raise LogError(problem)
@@ -223,8 +235,8 @@ class NatsLogReader:
         subject = headers.get("Nats-Subject")
         is_index = subject == self._index_subject
         attempt = None if is_index else decode_attempt(message.data)
-        # The server checks write permission only for the subject. An attempt that names another stream than its subject
-        # would bypass that check, so it counts as malformed.
+        # Treat an attempt as malformed if it was stored under the subject of a different stream. The server checks
+        # write permission only by subject, so a writer could otherwise change streams that it may not write.
         if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
             attempt = None
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
@@ -277,9 +289,9 @@ class NatsLogReader:
     async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[NatsLogEntry]]:
         """Ask every running server for the same batch, and return the batches by server name.
 
-        A server's checksum does not cover the length of a message's subject. Damage to that length therefore goes
-        unnoticed, and makes the message look malformed. So a malformed message is dropped as damaged, unless a second
-        server also returns it as malformed.
+        A message that only one of several servers returns as malformed counts as damaged, and is left out. The server
+        cannot detect all damage itself: its checksum does not cover the length of a message's subject, and a wrong
+        length makes the message look malformed.
         """
         running = 1 + (await self.fetch_info()).count_active_followers(LEASE_S)
         batches: dict[str, list[NatsLogEntry]] = {}
@@ -412,7 +424,7 @@ class NatsLogReader:
         return self.floor
 
     async def _fetch_floor_above(self, sequence: int) -> Floor:
-        """Fetch the floor, and retry briefly until it is above `sequence`, because a lagging server may answer."""
+        """Fetch the floor, and retry briefly until it is above `sequence`. A lagging server may have an old floor."""
         for _ in range(_FLOOR_RETRIES):
             if (await self.fetch_floor()).fold.sequence > sequence:
                 break
@@ -491,12 +503,12 @@ class NatsLogReader:
         while low <= high:
             if entry is not None and (fold := await self._decode_entry(entry)) is not None and accepts(fold):
                 low = _sequence_of(entry) + 1
-                if best is None or fold.sequence >= best.sequence:  # concurrent indexers can append out of order
+                if best is None or fold.sequence >= best.sequence:  # a slow indexer may store an older fold later
                     best = fold
             else:
                 high = probe - 1
-            # If the upper half of the range had no index entry, the lower half has only a few. Probing at `low` may
-            # then end the search with one request.
+            # If the last probe found no index entry, entries are sparse here, and the rest of the range may have none
+            # either. So probe at `low` instead of bisecting. That can end the search with one request.
             is_close = entry is None and best is not None
             probe = low if is_close else max((low + high) // 2, high - step)
             step *= _STEP_FACTOR

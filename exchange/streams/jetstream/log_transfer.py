@@ -63,7 +63,10 @@ _MAX_IN_FLIGHT = 2
 With more, the data would delay pings on a slow link for so long that the connection would seem dead.
 """
 RECHECK_PARTS, RECHECK_BATCHES = 30, 256
-"""How much of a log's old messages each backup compares with the cluster: 1/RECHECK_PARTS, up to RECHECK_BATCHES."""
+"""How much of the previous backup each backup compares with the cluster, per log.
+
+It compares 1/RECHECK_PARTS of the saved messages, but at most RECHECK_BATCHES batches.
+"""
 _Result = TypeVar("_Result")
 
 
@@ -136,8 +139,9 @@ class LogSaver(Transfer):
         Files of the `previous` backup that are still valid are not written again. Return their paths, so that the
         caller can add them to the new backup. Raises LogChangedError, another LogError or OSError.
         """
-        # Fetch the floors before the cut. Retention raises a floor only after a newer checkpoint or journal state is
-        # stored, and the cut must include those records.
+        # Fetch the floors before taking the cut. Retention raises a floor only after a newer checkpoint or journal
+        # state has made the older records unnecessary. The backup needs that checkpoint or state, and only a cut that
+        # is taken afterwards is sure to include it.
         floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
         ends = await self._find_cut(writers)
         # Save all logs concurrently. Otherwise retention could purge one log while the others are being saved.
@@ -207,10 +211,10 @@ class LogSaver(Transfer):
             self._progress(f"copying {log.partition}", sequence - first, last - first)
 
     async def _recheck(self, log: NatsLogReader, saved: SavedLog, origin: Origin) -> int:
-        """Compare part of the previous backup with the cluster: its last batch, and a share of its older batches.
+        """Compare part of the previous backup with the cluster: its last batch, and some of its older batches.
 
-        The share starts where the previous backup's comparison stopped. Return the sequence number at which it ends, or
-        0 if the next backup must start from the beginning.
+        The older batches start where the previous backup's comparison stopped. Return the sequence number at which this
+        comparison stopped, or 0 if the next backup must start from the beginning.
         """
         if not saved.length:
             return 0
@@ -240,8 +244,8 @@ class LogSaver(Transfer):
         except LogError as error:
             if error.retryable:
                 raise
-            # Retention has just removed these messages, or the cluster has lost one. Neither must fail the backup:
-            # after a loss, the backups have the only copy.
+            # Skip the comparison. Either retention has just removed these messages, or the cluster has lost one. Even a
+            # loss must not fail the backup, because the backups then hold the only copy of the message.
             return
         found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
         for entry in saved:
@@ -304,7 +308,8 @@ class LogRestorer(Transfer):
         """CREATE or UPDATE a log, with `marks` in its metadata to keep readers out until `finish`. Raises LogError."""
         config = build_log_config(self._connection.address, partition)
         metadata = log_metadata(self._connection.address, partition) | dict(marks)
-        # Turn off republishing. A process that received the messages live would not check the marks.
+        # Turn off republishing while the log is marked. A process checks the marks only when it asks for the log's
+        # info, so they would not keep it from applying republished messages.
         marked = config | {"metadata": metadata, "republish": None}
         await self._retry(partial(configure_log, self._connection, action, self._logs[partition], marked))
 
@@ -383,7 +388,10 @@ class LogRestorer(Transfer):
         return subjects.floor(log.partition) if message.kind == MessageKind.FLOOR else subjects.index(log.partition)
 
     async def finish(self) -> None:
-        """Remove the marks from all logs. The command partition is last, because a rerun looks for its mark."""
+        """Remove the marks from all logs, so that processes can read them.
+
+        The command partition comes last. If the restore is interrupted, a rerun recognizes it by that partition's mark.
+        """
         for name in sorted(self._logs, key=lambda name: name == COMMAND):
             config = build_log_config(self._connection.address, name)
             if name == COMMAND:
@@ -395,7 +403,7 @@ class LogRetirer(Transfer):
     """Retires the old logs after a move (decision 275). It needs an indexer's permissions, and a quorum of servers."""
 
     async def retire(self, note: MoveNote) -> None:
-        """Seal the logs, so that the servers store nothing more, and mark them. Raises LogError."""
+        """Make the logs read-only with JetStream's setting `sealed`, and note the move in them. Raises LogError."""
         # Retire the command partition first. No venue starts without it, so that one request retires the whole venue.
         for name in sorted(self._logs, key=lambda name: name != COMMAND):
             await self._retry(partial(self._retire, self._logs[name], note))

@@ -65,8 +65,8 @@ class _Round(NamedTuple):
     def drop_durable(self) -> bool:
         """Drop the publications whose messages are durable, and return whether there were any.
 
-        Even a partly durable round counts as progress, and postpones the resend. Resending the rest of the round to a
-        slow server would make that server slower still.
+        The caller postpones the resend even if only part of the round is durable. The server is then slow rather than
+        down, and a resend of the rest would make it slower still.
         """
         durable = [publication for publication, end in self.ends.items() if publication.is_durable_below(end)]
         for publication in durable:
@@ -145,14 +145,18 @@ class Outbox:
                 was_standby = publication.is_standby
                 publication.advance(state, runs)
                 if was_standby and not publication.is_standby:
-                    self._next_challenge_at = 0.0  # the other streams may have the same slow lead
+                    # This standby has just become the stream's lead. Allow the next challenge at once, because the same
+                    # slow replica may still lead other streams.
+                    self._next_challenge_at = 0.0
                 self._progressed[publication] = None
             return
         publication.mark_lost()
-        if state.owner != (self._connection.process, self._connection.instance):  # unless this client claimed it again
+        # Report the loss only if the new claim is another client's. This client may have claimed the stream again.
+        if state.owner != (self._connection.process, self._connection.instance):
             if not publication.is_released:
                 log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
-            # Notify the writer now, not at the end of the batch, so that it never sees `lost` before `on_lost`.
+            # Call `on_lost` now, and not at the end of the batch. Otherwise the writer could find `lost` set before it
+            # has been notified.
             if publication.on_lost is not None:
                 publication.on_lost()
 
@@ -197,7 +201,11 @@ class Outbox:
             self._rounds.append(self._send_round(waiting))
 
     def _defer_broadcasts(self) -> None:
-        """Move broadcasts to the backlog. A broadcast is more than ROUND_STREAMS replica streams with equal records."""
+        """Move broadcasts to the backlog.
+
+        A broadcast is a group of more than ROUND_STREAMS streams that are written by replicas, and that all have the
+        same unsent records.
+        """
         groups: dict[object, list[JetStreamPublication]] = {}
         for publication in self._unsent:
             if publication.tag is not None:
@@ -208,7 +216,10 @@ class Outbox:
                     self._backlog[publication] = self._unsent.pop(publication)
 
     def _add_from_backlog(self, waiting: _Waiting) -> _Waiting:
-        """Return the streams of the next round. The backlog gets at least half of them, so it drains at any load."""
+        """Return the streams for the next round: the oldest streams of the backlog, followed by `waiting`.
+
+        At least half of the round is open to the backlog, so the backlog drains however many other streams are waiting.
+        """
         room = max(ROUND_STREAMS - len(waiting), ROUND_STREAMS // 2)
         oldest: _Waiting = {}
         finished = []
@@ -227,15 +238,18 @@ class Outbox:
         ends, size = {}, 0
         for publication in islice(waiting, ROUND_STREAMS):
             subject = self._tailer.log.subject_of(publication.name)
-            self._tailer.follow(publication.name)  # the tailer may have stopped following an idle, released stream
+            # The tailer must follow the stream, or it would not see these records being appended. It may have dropped
+            # the stream while that was released and idle.
+            self._tailer.follow(publication.name)
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
                 data = encode_attempt(message)
-                # A resend asks for a reply, which gives the reason if the server rejects it.
+                # Ask for a reply only when resending. If the server rejects the message, the reply says why.
                 self._connection.publish(subject, data, self._reply_subject if self._resends else "")
                 ends[publication], size = message.first + message.count, size + len(data)
             if publication.unsent_since is None:
-                # Leave the queue, so that this stream's next records go behind the streams that are still waiting.
+                # Everything is sent, so take the stream out of the queues. Its next records then queue up behind the
+                # streams that are still waiting.
                 self._unsent.pop(publication, None)
                 self._backlog.pop(publication, None)
         return _Round(ends)
@@ -267,8 +281,9 @@ class Outbox:
     async def _is_leader_isolated(self) -> bool:
         """Return whether a resend would go to a leader that has lost its quorum, but has not stepped down yet.
 
-        Such a leader cannot commit the resent messages, and they delay its recovery. When it rejoins, it discards its
-        uncommitted messages at only about one per second before it catches up.
+        Such a leader cannot commit the resent messages, and they would delay its recovery. When the server rejoins the
+        cluster, it must discard its uncommitted messages before it catches up, and it discards only about one per
+        second.
         """
         with suppress(ConnectionError):
             return (await self._tailer.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)
@@ -280,7 +295,9 @@ class Outbox:
         if not gaps:
             return
         with suppress(ConnectionError):
-            await self._tailer.sync()  # the writer may know of records that the fold has not received yet
+            # Sync first, because the gap may not be real. The writer may continue after records that are committed, but
+            # that the fold has not received yet.
+            await self._tailer.sync()
             for publication, first in gaps.items():
                 publication.rewind()
                 if publication.gap_at == first:

@@ -22,9 +22,10 @@ _RECORD_OVERHEAD_BYTES, _RUN_OVERHEAD_BYTES = 5, 16
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""
 _UNCOMPARED_BYTES = 256 * 1024
-"""The size limit of the buffer for records that the other replica has appended, but this replica has yet to compute.
+"""The size limit of the buffer of the other replica's records that this replica has not computed yet.
 
-They are kept so that this replica can compare its own output with them. Above the limit, the oldest are dropped.
+The records are buffered so that this replica can compare its own output with them later. Above the limit, the oldest
+are dropped.
 """
 
 
@@ -171,11 +172,11 @@ class JetStreamPublication(Publication):
 
     @property
     def gap_at(self) -> int | None:
-        """The position of the first retained record, if it would leave a gap after the stream's end. Otherwise None."""
+        """The position of the first retained record if that is beyond the stream's end, or else None."""
         return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
 
     def summarize_unsent(self) -> tuple[bytes, bytes, int] | None:
-        """Return a cheap fingerprint of the unsent records: the first one, the last one and the retained bytes."""
+        """Return a cheap fingerprint of the unsent records: the first and the last payload, and `retained_bytes`."""
         if not self._unsent:
             return None
         return self._unsent[0].payloads[0], self._unsent[-1].payloads[-1], self.retained_bytes
@@ -197,7 +198,9 @@ class JetStreamPublication(Publication):
     def rewind(self) -> None:
         """Queue all retained records again, because a message may have been lost."""
         if self._identical_records and self.gap_at is not None:
-            self.restart(self.next)  # a clock's ticks are all alike, so drop those that would leave a gap
+            # A clock has staged a tick beyond the stream's end, so the fold ignores it. Drop the tick instead of
+            # resending it. All ticks are identical, so the clock's next tick replaces it.
+            self.restart(self.next)
         self._unsent = self._retained.copy()
 
     # --- comparing replicas

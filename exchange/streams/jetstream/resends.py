@@ -20,13 +20,14 @@ While a route between servers flaps, a share of all reads is lost. An operator c
 so a full timeout for each lost read would add up.
 """
 _LOST_S = 0.2
-"""A read counts as lost if the send that got the reply was made at least this long after the first send."""
+"""The seconds after which a read counts as lost: only a retry this long after the first send got a reply."""
 _MARGIN = 2
 """The minimum timeout of a send, as a multiple of the time that the slowest recent reply took."""
 _LEAST_SENDS = 3
 """The minimum number of sends within a read's overall timeout, however slow recent replies have been.
 
-A server can also fail just after a slow reply, and orders may be waiting for the read.
+Slow replies lengthen the wait after each send. Without this minimum, a read could spend its whole timeout on one server
+that has just failed, while orders wait for the read.
 """
 _LARGEST_DIVISOR = 64
 
@@ -47,8 +48,8 @@ class ResendPolicy:
         least_s = _MARGIN * self._slowest_s if now < self._slow_until else 0.0
         sends = max_sends if least_s * max_sends <= timeout_s else max(_LEAST_SENDS, int(timeout_s / least_s))
         early = _EARLY_WAITS_S if now < self._lossy_until and sends == max_sends else ()
-        # Slow replies may have reduced the number of sends to three, and all three could reach the same hung server. So
-        # the omitted sends are still made at the end, before the read fails.
+        # After slow replies, as few as three sends fit in the timeout, and all three could reach the same hung server.
+        # So before the read fails, also make the sends that did not fit.
         saved = [timeout_s / max_sends] * (max_sends - sends)
         return [max(least_s, wait_s) for wait_s in early] + [timeout_s / sends] * sends + saved
 

@@ -104,11 +104,13 @@ class NatsRetainer:
                 continue
             try:
                 for tailer in self._tailers.values():
-                    if tailer.is_paused:  # all folds must be current, because any partition can lower the shared cutoff
+                    # Bring paused folds up to date too. All partitions share one cutoff time, and the checkpoints of
+                    # any partition can hold that time back.
+                    if tailer.is_paused:
                         await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:
-                # A problem with old history must not stop the indexing.
+                # Only log the error. If this task failed, it would fail the connection, and so stop the indexing too.
                 is_unexpected = not isinstance(error, LogError | ConnectionError)
                 log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
                 self.failures.add(reason_of(error))
@@ -130,8 +132,9 @@ class NatsRetainer:
         if not all(tailer.is_open for tailer in tailers.values()):
             return
         needed = await self._find_needed()
-        # Use one cutoff time for all partitions, as if they shared one log. If a checkpoint holds back one partition,
-        # the others keep their records from that time on too, because an audit needs them.
+        # Find one cutoff time for all partitions, as if they shared one log. If a checkpoint needs one partition's
+        # records from some time on, the other partitions keep their records from that time on too. An audit needs the
+        # same period of every partition.
         cutoff = now_ns - self.retention.age_s * SECOND_NS
         for name in needed.keys() & tailers.keys():
             cutoff = await _lower_cutoff(tailers[name], needed[name], cutoff)
@@ -170,7 +173,8 @@ class NatsRetainer:
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
         data = await fit_in_message(self._connection, reader.partition, data, is_split=len(data) > INLINE_FLOOR_BYTES)
-        # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
+        # Publish the floor only if `current` is still the latest floor, which the server checks. Otherwise this floor
+        # could replace a higher one that another indexer has just published.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)
         error = decode_api_error(await self._connection.request(subject, data, _TIMEOUT_S, expected))
@@ -184,7 +188,9 @@ class NatsRetainer:
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
         if partition == SESSION:
             for name in floor.fold.streams:
-                if floor.cursor_of(name).state != purged.cursor_of(name).state:  # most sessions have been quiet
+                # Purge a journal only if its floor has moved since the last purge. That saves requests for all the
+                # sessions that have been idle.
+                if floor.cursor_of(name).state != purged.cursor_of(name).state:
                     ends[reader.subject_of(name)] = min(base, floor.cursor_of(name).sequence + 1)
         else:
             ends[subjects.log(partition, "data.>")] = base
@@ -198,12 +204,12 @@ class NatsRetainer:
 
 
 def _measure_step(tailer: LogTailer, floor: PartitionFold) -> int:
-    """Return the number of messages by which a floor must rise to be worth a purge, if `floor` is the new floor."""
+    """Return the smallest rise of the floor, in messages, that is worth a purge. `floor` is the proposed new floor."""
     return max(0, tailer.fold.sequence - floor.sequence - tailer.log.reach) // _STEPS
 
 
 async def _complete_placements(reader: NatsLogReader, current: Floor, fold: PartitionFold) -> PartitionFold:
-    """Return a copy of `fold` for use in the floor after `current`. It has all placements, and no excerpts."""
+    """Return a copy of `fold` to store in the next floor. It has all placements of the log, and no excerpts."""
     if fold.placed_from <= current.fold.end:
         added = [it for it in fold.placements if it.position >= current.fold.end]
     else:
@@ -218,16 +224,16 @@ async def _list_clock_steps(tailer: LogTailer) -> list[Placement]:
 
 
 def _correct_time(fold: PartitionFold, steps: Sequence[Placement]) -> UtcNs:
-    """Return the venue time of an earlier fold, capped by the time of each clock step that was accepted after it.
+    """Return the venue time of an earlier fold, corrected so that it never decreases along the log.
 
-    An accepted step is the only way in which venue time can go back. So the capped time never decreases along the log,
-    as a binary search requires.
+    The binary search for the cutoff requires that order. Venue time goes back only when an operator accepts a clock
+    step. So the fold's time is capped at the time of each step that was accepted after the fold.
     """
     return min([fold.clock.time, *(step.sequencing_time for step in steps if step.sequence > fold.sequence)])
 
 
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
-    """Return the earlier of `cutoff` and the time at which a partition's first needed record was stored."""
+    """Return `cutoff`, or an earlier time if the checkpoints need records of this partition from before `cutoff`."""
     if needed.is_after(tailer.fold):
         return cutoff
     last, steps = tailer.fold.sequence, await _list_clock_steps(tailer)
@@ -239,14 +245,15 @@ async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> Ut
                 if not needed.is_after(fold):
                     return min(cutoff, _correct_time(fold, steps))
         return cutoff
-    return 0  # a replica needs records that are gone, so keep the rest
+    # Retention has already removed records that a replica needs. Return a cutoff that removes nothing more.
+    return 0
 
 
 async def _find_tails(tailer: LogTailer, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
-    """Return the `tails` of a new floor at `fold`.
+    """Return, for a new floor at `fold`, the cursors from which session journals must be kept below that floor.
 
     A gateway that takes over a session reads the journal from its last full state record. If that record is below the
-    new floor, the journal gets a cursor, from which on its messages are kept.
+    new floor, the journal gets a cursor, and retention keeps the journal's messages after the cursor.
     """
     reader, tails = StreamReader(tailer.log), {}
     for name, state in fold.streams.items():

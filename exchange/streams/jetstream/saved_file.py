@@ -66,8 +66,8 @@ class SavedMessage(NamedTuple):
 class Batch(msgspec.Struct, array_like=True, gc=False):
     """A group of messages that are read together: the `count` messages after the sequence number `after`.
 
-    An index entry always has a batch to itself. `original` is the cluster's sequence number of the first message. It is
-    0 for the floor and the messages below it.
+    An index entry always has a batch to itself. `original` is the sequence number that the batch's first message had in
+    the cluster. `original` is 0 for the floor and for the messages below the floor.
     """
 
     after: int
@@ -85,10 +85,12 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True):
-    """Identifies the cluster's log that was saved. `floor` and `last` are the cluster's sequence numbers.
+    """Identifies the cluster's log that was saved.
 
-    Each backup compares a share of the old saved messages with the cluster. `rechecked` is the saved sequence number
-    after which the next backup continues that comparison.
+    `floor` and `last` are the cluster's sequence numbers of the floor and of the last saved message.
+
+    Each backup compares some of the previously saved messages with the cluster. `rechecked` is the sequence number, in
+    the backup, after which the next backup continues that comparison.
     """
 
     generation: int
@@ -97,15 +99,18 @@ class Origin(msgspec.Struct, array_like=True, frozen=True):
     rechecked: int = 0
 
     def continues(self, earlier: "Origin | None") -> bool:
-        """Return whether an earlier backup can be continued. A restore or a new floor renumbers the saved messages."""
+        """Return whether this backup can reuse the files of an earlier one.
+
+        It cannot after a restore or a rise of the floor, because both change the numbering of the saved messages.
+        """
         return earlier is not None and (earlier.generation, earlier.floor) == (self.generation, self.floor)
 
 
 class Table(msgspec.Struct, array_like=True):
     """The table at the end of a file.
 
-    `last` is the sequence number of the file's last message, and `floor` that of the log's floor, or 0. `origin` is
-    valid only in a log's last file.
+    `last` is the sequence number of the file's last message. `floor` is the sequence number of the log's floor, or 0 if
+    the log has none. `origin` is valid only in a log's last file.
     """
 
     last: int

@@ -109,7 +109,8 @@ class SavedLogWriter:
             messages = _split(encode_index_entry(self._fold), self._fold.sequence + 1)
             self._add_to_index(entry.time, messages, entry.sequence)
         else:
-            # Save an empty placeholder, because the fold needs only this message's timestamp.
+            # This is a floor, a part, an excerpt or a malformed message. Save an empty placeholder instead, because the
+            # fold uses only the timestamp of such a message.
             self._add_to_index(entry.time, [PART], entry.sequence)
 
     def finish(self, origin: Origin) -> None:
@@ -142,7 +143,8 @@ def _split(content: bytes, sequence: int) -> list[bytes]:
 
     If `content` fits in one message, it is the only message. Otherwise they are a head, followed by the parts.
     """
-    parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)  # fits any server that a restore accepts
+    # Split by the smallest `max_payload` that a restore accepts, so that the parts fit on any server.
+    parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)
     head = Head(list(range(sequence + 1, sequence + 1 + len(parts))), len(content))
     return [encode_head(head), *parts] if parts else [content]
 
@@ -277,7 +279,8 @@ class SavedLog:
 def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
     """Return whether the `saved` fold of an index entry equals `fold`.
 
-    Placements that `fold` has dropped are ignored, because an index entry of release 1.2 still has them.
+    An index entry of release 1.2 still has the old placements that `fold` has dropped. Those placements are left out of
+    the comparison.
     """
     placements = [it for it in saved.placements if it.position >= fold.placed_from]
     return replace(saved, placements=placements, placed_from=max(saved.placed_from, fold.placed_from)) == fold

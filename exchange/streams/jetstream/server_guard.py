@@ -38,13 +38,16 @@ _PROGRAM = "nats-server"
 _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"
 """The last tokens of the subjects on which the guards talk to each other.
 
-Each subject has the form of `Subjects.owner`, with the token as the instance, because every NATS user already has
-permission to publish there.
+Each subject is built with `Subjects.owner`, with the token in place of the instance. Every NATS user may already
+publish on those subjects, so the guards need no permission of their own.
 """
 _SOUND, _UNSOUND = b"sound", b"unsound"
 _PROMPT_S, _TIMEOUT_S, _TRANSFER_TIMEOUT_S = 0.25, 1.0, 4.0
 _SLOW_SERVER_TIMEOUT_S = 30.0
-"""The timeout for asking a slow server which logs it leads. With a slow disk, it answers only after several syncs."""
+"""The timeout for asking a slow server which logs it leads.
+
+It is long, because a server with a slow disk answers only after several syncs.
+"""
 _CHECK_S = 0.25
 """The interval at which the guard asks its policy whether a link test or a handover is due."""
 log = logger()
@@ -72,7 +75,7 @@ class ServerGuard:
         self._name_indexer = name_indexer
         address, process = connection.address, connection.process
         self._home = Viewpoint(address, process, address.servers[0])
-        """A connection that stays with the node's own server. The indexer's main connection leaves a slow server."""
+        """A connection that stays with the node's own server, even if the indexer's main connection fails over."""
         self._views = {url: Viewpoint(address, process, url) for url in choose_neighbours(address)}
         self._policy = GuardPolicy(self._server, str(watcher.directory), address.partitions, self._views)
 
@@ -144,7 +147,9 @@ class ServerGuard:
                 self._log_slowness(previous_slowness)
         finally:
             sync.cancel()
-            await self._step(events.Stopped())  # this never waits, so a second cancellation cannot interrupt it
+            # Resume the server if it is suspended. This step never yields to the event loop, so a second cancellation
+            # cannot interrupt it.
+            await self._step(events.Stopped())
 
     def _observe_round(self, sync_s: float | None) -> events.RoundEnded:
         views = self._views.values()
@@ -164,12 +169,13 @@ class ServerGuard:
     async def _look_up_groups(self, view: Viewpoint) -> None:
         """Ask a neighbouring server which servers store each log.
 
-        The tailers normally report this, but they may never open if the node's link is slow from the start.
+        The guard normally learns this from the indexer's tailers. But if the node's link is slow from the start, the
+        tailers may never get an answer.
         """
         while unknown := self._policy.list_unknown_groups():
             await asyncio.sleep(ROUND_S)
             for partition in unknown:
-                with suppress(ConnectionError, LogError):  # the indexer reports a log that is not this venue's
+                with suppress(ConnectionError, LogError):  # the indexer itself reports any LogError
                     info = await NatsLogReader(view.connection, partition).fetch_info()
                     await self._step(events.GroupFound(partition, info.list_servers()))
 

@@ -52,13 +52,14 @@ class ServerLink:
     url: str
     client: Client = field(default_factory=Client)
     socket_error: OSError | None = None
-    """The cause of a failed attempt, which nats-py does not raise."""
+    """The socket error that made an attempt fail. nats-py reports it to a callback, and raises only NoServersError."""
     surveyed_at: float = float("-inf")
     _received: tuple[int, int] = (0, 0)
 
     def note_progress(self) -> None:
-        """Treat any data received since the last call as a pong, because the real pong may be queued behind it."""
-        # nats-py has no public way to see a partly received message, or to reset its count of unanswered pings.
+        """Count any data received since the last call as a pong. The real pong may be queued behind that data."""
+        # Use private attributes of nats-py. It has no public way to see a partly received message, or to reset its
+        # count of unanswered pings.
         before, self._received = self._received, (self.client.stats["in_msgs"], len(self.client._ps.buf))
         if self._received != before:
             self.client._pings_outstanding = 0
@@ -92,7 +93,8 @@ class ServerLink:
     def _abort(self) -> None:
         """Cancel the client's tasks and abort its socket.
 
-        nats-py leaves them running if it is closed while its output is blocked, and has no public way to abort.
+        If a nats-py client is closed while its output is blocked, it leaves its tasks running and its socket open. It
+        has no public way to abort.
         """
         client = self.client
         handlers = [subscription._wait_for_msgs_task for subscription in client._subs.values()]
@@ -136,8 +138,8 @@ class ServerChooser:
         """Connect to the first server that reaches a leader or, if none does, to the first that accepts.
 
         `lost` is the server of the previous connection, if this is a reconnect. That server is tried last. A reconnect
-        also skips the surveys to save time, because a process that stays away for long loses its streams to other
-        processes.
+        also skips the surveys, because it must be quick: other processes take over the streams of a process that stays
+        disconnected for long.
 
         Raises ConnectionError if no server accepts, and StreamClientError if retrying cannot succeed.
         """
@@ -184,7 +186,8 @@ class ServerChooser:
             offered = await self._survey(link)
             if link.url == servers[0] and offered:
                 return offered >= reached
-            # Survey both servers again. The difference may be due to an election between the first two surveys.
+            # If this server seems to reach more leaders, survey both servers again to confirm it. A leader may simply
+            # have been elected between the first two surveys.
             return offered > reached and await self._survey(current) < await self._survey(link)
 
         return await _choose(links, is_better)
@@ -269,13 +272,16 @@ class ServerChooser:
         if isinstance(error, OSError):
             link.socket_error = error
         elif f'publish to "{self._subjects.root}.inbox.'.lower() in reason.lower():
-            # A server permits a reply only on the connection that received the request, and for a limited time.
+            # The server has refused to deliver this process's reply to a request. That can happen normally: a server
+            # permits a reply only for a limited time, and only on the connection that received the request.
             log.warning("reply rejected by the server", reason=reason)
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
-            pass  # a survey may ask for a partition that is only in a command's config, and that is not needed
+            # Ignore a denied survey request. A survey asks about every partition in the local config. A command's
+            # config may list a partition that the servers' config lacks, and that the command does not need.
+            pass
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # A NATS server can keep its config through an upgrade. A config from before release 1.5 does not permit
-            # sampling a stream. The request then fails, and the process works without the sample.
+            # The server has denied a request to sample a stream. That happens if it still has a config from before
+            # release 1.5. Only warn, because the process works without the sample.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
@@ -362,6 +368,7 @@ async def _discard(links: Iterable[ServerLink]) -> None:
 
 def collect_clients() -> None:
     """Free discarded nats-py clients if this process has disabled the garbage collector. They have reference cycles."""
-    # On another thread, the collector could finalize objects of the main event loop.
+    # Collect only on the main thread. On another thread, the collector could finalize objects that belong to the main
+    # thread's event loop.
     if not gc.isenabled() and threading.current_thread() is threading.main_thread():
         gc.collect(0)

@@ -4,10 +4,10 @@ Raft replaces a leader only if it is silent. A slow leader stays, and every orde
 node therefore compares its own server with the others on two measures: the round-trip time from another server, and the
 time that the disk takes to sync.
 
-A server is **slow** if even its best recent time is far above the bad times of a majority of the servers. The best time
-is used because load makes only some rounds slow, whereas distance or a standing queue makes every round slow. The
-measure is relative, so no server is slow if all are equally far apart or equally busy. A single good round does not
-clear a slow server. A slow server hands over its leaderships, and continues as a follower.
+A server is **slow** if even its best recent time is far above what a majority of the servers achieve in their bad
+rounds. The best time is used because load makes only some rounds slow, whereas distance or a standing queue makes every
+round slow. The measure is relative, so no server is slow if all are equally far apart or equally busy. A single good
+round does not clear a slow server. A slow server hands over its leaderships, and continues as a follower.
 
 A handover is not enough if the server's link cannot carry even a follower's traffic. The leaders' heartbeats then wait
 in a growing queue, so the server calls an election, again and again. Such a link is **congested**, and
@@ -17,8 +17,8 @@ link passes the test, so it is left to catch up. The test works while the server
 suspension can end, without a trial resume, which would cost an election.
 
 A leader has the most traffic. So it is the first server to look slow even if the narrow link is a follower's, or if all
-links are narrow. Its successor would then look just as slow. A node therefore blames its own link only while a link
-between two other nodes passes a stricter test.
+links are narrow. A handover would not help then, because the next leader would look just as slow. A node therefore
+blames its own link only while a link between two other nodes passes a stricter test.
 
 A link has two ends, so a node measures its server from two neighbours. If only one link is bad, the servers at both of
 its ends hand over their leaderships. Neither is suspended, because two followers do not need to reach each other.
@@ -41,31 +41,33 @@ _OUTLIERS = 2
 _MARGIN_S, _FACTOR = 0.02, 3
 """The threshold for slowness. A server is slow if its time exceeds `_MARGIN_S + _FACTOR * the majority's time`."""
 _NOISE_S = 0.25
-"""The part of a server's median time that may be due to load alone.
+"""The seconds of a server's median time that load alone may explain.
 
 If the median is still far too high after subtracting this, the server is slow even though it has had some good rounds.
 """
 _JAMMED_ROUNDS, _JAM_WINDOW_ROUNDS = 6, 15
 """Routes count as jammed if they have looked jammed in _JAMMED_ROUNDS of the last _JAM_WINDOW_ROUNDS rounds.
 
-A link that is cut completely also looks jammed at first, but for fewer rounds.
+A link that is cut completely also looks jammed at first, but for fewer than _JAMMED_ROUNDS rounds.
 """
 _OVERDUE_ROUNDS = 3
 """The number of rounds in the window in which a server must be overdue before its link can count as congested."""
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
 """The consecutive failed test transfers that mark a link as congested, and the consecutive passes that clear it."""
 _CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
-"""The consecutive test transfers that two other nodes must pass before this node's slow round trips count.
+"""How many test transfers in a row two other nodes must pass before this node is blamed for its slow round trips.
 
-After a fault of the whole network, the other nodes pass at once, while this server still looks slow for _LATEST_ROUNDS.
-There is at most one transfer per round, so this many transfers outlast that period.
+When a fault of the whole network ends, the other nodes pass their transfers at once. But this node's server still looks
+slow for _LATEST_ROUNDS rounds, and would be blamed wrongly. There is at most one transfer per round, so this many
+transfers outlast that period.
 """
 
 
 def find_majority_time(others_s: Collection[float]) -> float:
-    """Return the time that a majority of all servers achieves without the node's own, or infinity if there is none.
+    """Return the time within which the other servers alone make up a majority, or infinity if they are too few.
 
-    For example, with five servers, this is the third-fastest of the four times in `others_s`.
+    For example, a majority of five servers is three. The result is then the third-fastest of the four times in
+    `others_s`.
     """
     majority = (len(others_s) + 1) // 2 + 1
     return sorted(others_s)[majority - 1] if majority <= len(others_s) else math.inf
@@ -93,8 +95,9 @@ class Comparison:
         if self.is_slow:
             self.is_slow = _is_far_above(min(self.own_s, self._worst_of_latest_s), self.majority_s)
         else:
-            # Find the delay that load cannot explain: the best time, or the median minus _NOISE_S if that is higher.
-            # Ten rounds of 60 ms give 60 ms. Two good rounds and then eight of 500 ms give 250 ms.
+            # Find the part of the server's time that load cannot explain. It is the best recent time, or the median
+            # minus _NOISE_S if that is higher. For example, ten rounds of 60 ms give 60 ms. Two good rounds and then
+            # eight of 500 ms give 250 ms.
             certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
@@ -105,7 +108,7 @@ class Comparison:
 
     @property
     def majority_s(self) -> float:
-        """The median over the recent rounds of the majority's time (see `find_majority_time`)."""
+        """The time that a majority of the servers achieves without the node's own, as a median of the recent rounds."""
         return median_high(self._majority)
 
     @property
@@ -142,7 +145,12 @@ class LinkPolicy:
         self.has_failed = False
         """Whether the latest transfer over this link has failed."""
         self._passed = self._failed_alone = self._others_passed = 0
-        """Streaks of test transfers: this link passed; it failed while the others' link passed; the others' passed."""
+        """The numbers of consecutive test transfers with the same result:
+
+        - `_passed`: this link passed.
+        - `_failed_alone`: this link failed, while the link between two other nodes passed.
+        - `_others_passed`: the link between two other nodes passed.
+        """
 
     @property
     def needs_transfers(self) -> bool:
@@ -156,7 +164,7 @@ class LinkPolicy:
 
     @property
     def is_overdue_alone(self) -> bool:
-        """Whether the server is overdue, while the neighbour's link to a third node has room."""
+        """Whether the server is overdue, although the link between two other nodes has passed its test transfer."""
         return self.round_trips.is_overdue and self._others_passed > 0
 
     @property
@@ -173,7 +181,8 @@ class LinkPolicy:
     def should_hand_over(self) -> bool:
         """Whether the server should give up its leaderships.
 
-        One failed transfer is enough if the server is also overdue, because the link's queue grows while it leads.
+        If the server is overdue, one failed transfer is enough. The handover is then urgent, because the link's queue
+        keeps growing for as long as the server leads.
         """
         return self.has_slow_round_trips or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 

@@ -14,7 +14,8 @@ for a *hold time*. The hold time doubles if the disk stalls again soon. The serv
 servers need it for a quorum.
 
 A congested link or jammed routes (see `slow_policy.py`) are handled like a stalled disk, and no round counts as prompt
-while they last. For these faults, the hold time can grow to a day. A single slow sync does not restart it.
+while they last. For these faults, the hold time can grow to a day. So that such a long hold time can run out, a single
+slow sync does not restart it.
 
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
@@ -31,21 +32,23 @@ _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
 _LONGEST_LINK_HOLD_ROUNDS = 86_400
 """The longest hold time after a network fault, which is one day.
 
-A network can pass every test and still be too slow for the server. Each resume that then fails pauses trading.
+A network can pass every test and still be too slow for the server. Each resume then pauses trading until the server is
+suspended again, so resumes must become rare.
 """
 _FORGET_ROUNDS = 600
 """The consecutive prompt rounds after which the hold time is reset, so that the next stall counts as the first."""
 _NEEDED_ROUNDS = 10
 """The rounds for which the other servers must lack a quorum before the suspended server is resumed to help them.
 
-It is longer than an election takes, so that an election alone does not cause a resume.
+This period is longer than an election takes, so that an election alone does not cause a resume.
 """
 
 
 def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iterable[str]) -> bool:
     """Return whether every log keeps a quorum of `sound` servers without `server`.
 
-    `groups` has the servers of each log. A group is empty if they are not known.
+    `groups` has the servers of each log. An empty group means that the log's servers are not known, and makes the
+    result False.
     """
     others = set(sound) - {server}
     affected = [group for group in groups if server in group or not group]

@@ -79,7 +79,9 @@ class _ScrubbedLog:
         if self._tailer.is_paused or (self._checked >= self._last and now < self._next_pass_at):
             return 0
         reader = self._tailer.log
-        floor = reader.floor.fold  # may be stale; `_examine` fetches the floor again before it reports a loss
+        # The cached floor may be out of date. That is safe, because `_examine` fetches the floor again before it
+        # reports a missing message.
+        floor = reader.floor.fold
         if self._checked >= self._last:
             last = self._tailer.fold.sequence
             # The first pass starts at a random message. Otherwise, an indexer that restarts often would never reach the
@@ -106,7 +108,8 @@ class _ScrubbedLog:
         info, damaged = self._tailer.info, {damage.server for damage in self.list_damage()}
         if info is None or info.leader not in damaged - {None}:
             return
-        # A damaged server must not lead, because a follower that catches up would copy the holes in its log.
+        # The leader's copy is damaged, so move the leadership to an intact server. Otherwise a follower that catches up
+        # would copy the leader's log, and would lack the same messages.
         if intact := sorted(info.list_current() - self._findings.keys()):
             await hand_over_leadership(self._connection, self._tailer.log.partition, intact[0])
 
@@ -115,7 +118,8 @@ class _ScrubbedLog:
         reader = self._tailer.log
         copies = await reader.fetch_copies(sequence)
         holders = {server for server, entry in copies.items() if entry is not None}
-        # The floor is fetched last, because retention may have removed the message meanwhile.
+        # A message that retention has removed is not damage. Fetch the floor after the copies, because retention may
+        # have removed the message while the servers were being asked.
         if _find_next_kept((await reader.fetch_floor()).fold, sequence - 1) != sequence:
             self._drop(self._findings, sequence)
             return
@@ -170,7 +174,7 @@ class NatsScrubber:
 def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     """Return the sequence number of the first message after `sequence` that retention keeps.
 
-    Below the floor, only the messages of permanent streams count.
+    Below the floor, this considers only the messages of permanent streams, which the floor's placements list.
     """
     if sequence + 1 >= floor.sequence:
         return sequence + 1
@@ -218,7 +222,7 @@ async def _fetch_report(connection: Connection, server: str, timeout_s: float, *
     try:
         reply = await connection.request(connection.subjects.stores, request, timeout_s)
     except ConnectionError:
-        return None  # the partitions' checks report a server that is down
+        return None  # not reported here, because the checks of the partitions report a server that is down
     return msgspec.json.decode(reply, type=_Report)
 
 

@@ -28,9 +28,10 @@ from exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16
-"""The most records by which a cached cursor may precede the wanted record. Beyond that, the index is searched instead.
+"""How many records a cached cursor may be before the wanted record. If it is further, the index is searched instead.
 
-The second limit applies far from the end of the log, where reading past each record may cost a search of its own.
+_NEAR_RECORDS applies near the end of the log. _NEAR_OLD_RECORDS applies further back, where each record on the way may
+cost a search of its own.
 """
 _MIN_MESSAGES = 32
 """The minimum size of a batch, in messages. The wanted record may be many messages after the cursor."""
@@ -39,8 +40,9 @@ _MIN_MESSAGES = 32
 class _Span(NamedTuple):
     """The part of a stream to read next: from the cursor `start` up to the stream position `wanted_end`.
 
-    `ahead` is a later cursor at which the stream is known to have more records, so it bounds a server's search. It is
-    None if the end of the log is near enough to be that bound.
+    `ahead` is a later cursor, by which the stream is known to have more records. A server that searches for the
+    stream's next message therefore finds one before `ahead`. `ahead` is None near the end of the log, where any search
+    is short.
     """
 
     stream: str
@@ -72,11 +74,14 @@ class StreamReader:
             (sequence, state), ahead = await self._approach(fold, stream, StreamCursor(sequence, state), first)
             span = _Span(stream, StreamCursor(sequence, state), ahead, first + (max_records or BATCH_MESSAGES))
             entries = await self._fetch_retained(span, is_merging=is_merging)
-            if entries is not None:  # discard fenced appends, in case a damaged server skipped the fencing claim
+            if entries is not None:
+                # Discard the appends that the fold knows to be fenced. If a damaged server has skipped the claim that
+                # fenced their writer, they would otherwise look valid.
                 entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
-                # A damaged server may have skipped a message, so read again and merge all servers' copies. The gap may
-                # also be harmless, because a leader election can lose a message that is then resent.
+                # A message seems to be missing, and a damaged server may have skipped it. So read again, and this time
+                # merge the copies of all servers. It is no error if the message is still missing then: a leader
+                # election may have lost it, and the writer has then resent it later in the log.
                 self._cursors.pop(stream, None)
                 entries, is_merging = None, True
             if entries is None:
@@ -85,7 +90,8 @@ class StreamReader:
             for entry in entries or ():
                 attempt = entry.attempt
                 if isinstance(attempt, Append) and state.end <= first < attempt.first + attempt.count:
-                    # Cache a cursor here too. The caller may use only part of the batch, and then read again.
+                    # Also cache a cursor just before the wanted record. The caller may use only part of the batch, and
+                    # its next read would then start before the cursor at the batch's end.
                     self._remember(stream, sequence, state)
                 sequence = entry.sequence
                 appended = 0 if attempt is None else state.apply(attempt)
@@ -111,7 +117,11 @@ class StreamReader:
     async def _approach(
         self, fold: PartitionFold, stream: str, cursor: StreamCursor, first: StreamPosition
     ) -> tuple[StreamCursor, StreamCursor | None]:
-        """Skip from `cursor` to the part of the log with the record `first`. Return `start` and `ahead` of a _Span."""
+        """Skip from `cursor` to the part of the log that has the record `first`.
+
+        Return the cursor from which to read, and a later cursor that is past the record. The later cursor is None near
+        the end of the log.
+        """
         while not self._is_near_end(fold, cursor):
             later = await self._log.find_next_fold(cursor.sequence + self._log.reach // 2)
             ahead = cursor_in(later if later is not None and later.sequence > cursor.sequence else fold, stream)
@@ -125,9 +135,10 @@ class StreamReader:
     async def _fetch_retained(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
-        A read by subject does not show whether messages are missing, so the floor is checked after the read. If no
-        entry is found, the result is an empty list. With `is_merging`, all servers have been asked, so
-        NothingFoundError is raised instead.
+        A read by subject does not show whether messages are missing, so the floor is checked after the read.
+
+        If no entry is found, return an empty list, so that the caller can retry with `is_merging`. If `is_merging` is
+        already set, all servers have been asked, so raise NothingFoundError.
         """
         stream, sequence = span.stream, span.start.sequence
         try:
@@ -145,10 +156,11 @@ class StreamReader:
     async def _fetch(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry]:
         """Return the first entries of a span. Entries of other streams are returned with `attempt` set to None.
 
-        Near the log's end, a server filters a batch by the stream's subject. Further back, only unfiltered batches are
-        cheap. They suit a stream that has a large share of the messages. A sparse stream is read one message at a time.
+        Near the log's end, the server filters a batch by the stream's subject. Further back, such filtering is too
+        expensive. There, a stream with a large share of the messages is read in unfiltered batches, and a sparse stream
+        is read one message at a time.
 
-        With `is_merging`, the read also gets any message that a damaged server has skipped from the other servers.
+        With `is_merging`, the other servers are asked for any message that a damaged server has skipped.
         """
         log, (sequence, state), ahead = self._log, span.start, span.ahead
         count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, span.wanted_end - state.end))
@@ -156,7 +168,7 @@ class StreamReader:
             fetch = log.fetch_merged if is_merging else log.fetch
             return await fetch(sequence + 1, log.subject_of(span.stream), count)
         is_dense = ahead.sequence - sequence <= (ahead.state.end - state.end) * MESSAGES_PER_REQUEST
-        is_complete = sequence >= log.floor.fold.sequence  # below the floor, retention leaves gaps
+        is_complete = sequence >= log.floor.fold.sequence  # retention leaves holes only below the floor
         if not is_merging and not (is_dense and is_complete):
             return await self._fetch_singly(span, ahead)
         if is_complete:  # `fetch_next` notices a skipped message, and asks the other servers for it
@@ -209,7 +221,10 @@ class StreamReader:
 
 
 def _has_gap(state: StreamFold, entries: list[NatsLogEntry]) -> bool:
-    """Return whether a message is missing, because an append needs earlier records or a claim that was not seen."""
+    """Return whether a message seems to be missing from `entries`.
+
+    The sign is an append that starts beyond the stream's end, or that has a fencing token which no claim has set.
+    """
     state = copy.copy(state)
     for attempt in (entry.attempt for entry in entries if entry.attempt is not None):
         if isinstance(attempt, Append) and (attempt.fencing_token, attempt.first) > (state.fencing_token, state.end):

@@ -25,7 +25,7 @@ class StreamsAhead:
     def __init__(self) -> None:
         self._cursors: dict[str, StreamCursor] = {}
         self._sequence = 0
-        """The sequence number of the latest message that was applied ahead. `_clock` is the clock after it."""
+        """The sequence number of the latest message that was applied ahead. `_clock` has that message's venue time."""
         self._clock = VenueClock()
 
     def cursor_of(self, fold: PartitionFold, stream: str) -> StreamCursor:
@@ -47,16 +47,17 @@ class StreamsAhead:
     ) -> Sequence[ReadRun] | None:
         """Apply a new entry to its stream, and return the appended records. Return None to leave it to the fold.
 
-        `predecessor` is the sequence number of the previous message on the stream's subject, or 0 if there is none. A 0
-        is left to the fold. It may mean a new stream, but also that retention has removed messages that this process
-        has never seen.
+        `predecessor` is the sequence number of the previous message on the stream's subject, or 0 if there is none. An
+        entry without a predecessor is left to the fold. Its stream may be new, but retention may also have removed
+        earlier messages that this process has never seen.
         """
         known, state = self.cursor_of(fold, stream)
         latest, clock = self.find_latest(fold)
         clock = VenueClock(clock.time, clock.reading)
         clock.advance(entry.time)
-        # Venue time is normally the message's timestamp. While the two disagree, venue time depends on the timestamps
-        # of all streams' messages, which only the fold sees.
+        # Leave the entry to the fold if its predecessor has not been applied, or if venue time differs from the
+        # message's timestamp. In the second case, the records' sequencing time depends on the timestamps of all
+        # streams' messages, and only the fold sees those.
         if not 0 < predecessor <= known or not clock.agrees:
             return None
         if known == fold.sequence:

@@ -27,7 +27,7 @@ def is_permanent_stream(stream: str) -> bool:
 
 
 def _name_group(stream: str) -> str:
-    """Return the subject token that sets permanent streams apart, so that one filter can purge all the others."""
+    """Return a stream's subject token, `permanent` or `data`. Retention purges all `data` subjects with one filter."""
     return "permanent" if is_permanent_stream(stream) else "data"
 
 
@@ -140,8 +140,8 @@ def subject_permissions(
     """
     subjects = Subjects(venue)
     status = subjects.status("*")
-    # A process may publish to its own inbox, because a server sends trace events only to a subject on which the
-    # requester may publish.
+    # Let a process publish to its own inbox. A traced request names that inbox as the destination of its trace events,
+    # and a server accepts only a destination on which the requester may publish.
     publish = {f"{subjects.root}.owner.>", f"{subjects.inbox(process)}.>"}
     subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
     for row in access:
@@ -169,7 +169,8 @@ def subject_permissions(
 def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> SubjectPermissions:
     """Return the permissions that `ordinal restore` and `ordinal move` need to create and fill the logs.
 
-    A move also reads the new logs back. It deletes them if the source's retention has removed records not yet copied.
+    A move also needs to read and to delete the new logs. It deletes them if retention removes records from the old log
+    before the move has copied those records.
     """
     subjects = Subjects(venue)
     publish = {"$JS.API.INFO", f"{subjects.inbox(user)}.>"}

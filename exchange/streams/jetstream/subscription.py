@@ -51,19 +51,19 @@ class JetStreamSubscription:
         self._wants = wants
         self._interval_ms = interval_ms
         self._interval_end_s = 0.0
-        """The loop's time at which the delivery interval of the latest batch ends."""
+        """The event loop's time at which the delivery interval ends, so that the next batch may be delivered."""
         self._has_backlog = True
         self._pending: list[ReadRun] = []
         self._pending_bytes = 0
         self._pending_from = 0, End(0)
-        """The log's sequence number and the partition's end at which the backlog ends, and `_pending` begins."""
+        """The point at which the backlog ends and `_pending` begins, as (sequence number, partition end)."""
         self._is_due = asyncio.Event()
 
     def needs_positions(self, stream: str) -> bool:
         """Return whether this subscription needs partition positions for a stream's new records.
 
-        Even a subscriber that wants only payloads needs them during the backlog, because the boundary between the
-        backlog and the new records is a partition position.
+        While the backlog is being read, even a subscriber that wants only payloads needs positions. The boundary
+        between the backlog and the new records is a partition position.
         """
         return (self._has_backlog or self._detail is not Detail.PAYLOADS) and stream in self.followed
 
@@ -107,7 +107,7 @@ class JetStreamSubscription:
 
     async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
         while streams and self.end < self._pending_from[1]:
-            self._discard_pending()  # the reader below covers the pending records too
+            self._discard_pending()  # the `StartupReader` reads up to the fold's end, so it gets these records too
             reader = StartupReader(self._tailer.known.fold, streams, Position(self.end))
             while not reader.is_done:
                 runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))

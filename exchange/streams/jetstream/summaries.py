@@ -22,7 +22,7 @@ ROUND_S = 0.5
 RECENT_ROUNDS = 6
 """The age, in rounds, up to which a summary counts as recent.
 
-A summary is normally up to two rounds old: one round passes at its sender, and one at its receiver.
+Even without a fault, a summary can be two rounds old: one round passes at its sender, and one at its receiver.
 """
 
 Counts = dict[str, dict[str, int]]
@@ -32,8 +32,9 @@ Counts = dict[str, dict[str, int]]
 class Summary(msgspec.Struct, frozen=True):
     """What an indexer has found in a partition, up to the message `sequence`.
 
-    `series` identifies an unbroken run of counting. It changes when the counts `appended` and `absorbed` have missed
-    records, as after a restart. `differences` has the first position at which replicas differed, by stream.
+    `appended` and `absorbed` count records. `series` is a random ID that changes whenever those counts have missed
+    records, as after a restart. So counts can be compared only within one series. `differences` has the first position
+    at which replicas differed, by stream.
     """
 
     indexer: str
@@ -79,7 +80,7 @@ class _MergedCounts:
         if start is None or start.series != summary.series:
             self._starts[summary.indexer] = _SeriesStart(summary.series, latest, self._total)
         else:
-            self._total = self._total | (start.total + (latest - start.counts))  # the higher of each count
+            self._total = self._total | (start.total + (latest - start.counts))  # `|` keeps the higher of each count
 
     def status(self) -> Counts:
         counts: Counts = {}
@@ -103,12 +104,15 @@ class SummaryMerger:
         """The replica differences that each indexer last reported. They are kept even if that indexer goes silent."""
         self._log_ends = deque([own.sequence], maxlen=RECENT_ROUNDS)
         self._received = deque([-1], maxlen=RECENT_ROUNDS)
-        """For each recent round: the highest sequence number in another indexer's summary, or -1."""
+        """For each recent round: the highest `sequence` of the summaries from other indexers, or -1 if none arrived."""
         self.add(own)
 
     @property
     def is_read_elsewhere(self) -> bool:
-        """Whether another indexer keeps up: its summary has reached the end that the log had RECENT_ROUNDS ago."""
+        """Whether another indexer keeps up with the log.
+
+        It does if one of its recent summaries has reached the point at which the log ended RECENT_ROUNDS rounds ago.
+        """
         return max(self._received) >= self._log_ends[0]
 
     def start_round(self, log_end: int | None) -> None:

@@ -32,7 +32,8 @@ from exchange.streams.jetstream.log_reader import NatsLogReader
 class LogTailer:
     """Keeps the fold of a whole log up to date. It also serves as the `CatchUpPolicy` of its own catch-up.
 
-    When it has not heard from the leader for `poll_s`, it probes the leader at the connection's next periodic check.
+    If the tailer has not heard from the leader for `poll_s`, it probes the leader at the connection's next periodic
+    check.
     """
 
     needs_every_message = True
@@ -94,10 +95,13 @@ class LogTailer:
             if entry.sequence == known.fold.sequence + 1 and not catch_up.needs_verifying:
                 known.apply(entry)
                 return
-            if entry.sequence <= known.fold.sequence:  # a catch-up fetched it first, or the log was replaced
+            if entry.sequence <= known.fold.sequence:
+                # The fold already has this sequence number. Usually a catch-up has fetched the message first. But the
+                # log may also have been replaced by an older copy, so verify the log.
                 catch_up.doubt_log()
             catch_up.keep_early(LiveMessage(entry))
-        except Exception as error:  # nats-py would only log it
+        except Exception as error:
+            # Fail the connection, because nats-py would only log an exception from a handler.
             self._connection.fail(error)
 
     # --- the policy of a catch-up
@@ -107,7 +111,7 @@ class LogTailer:
         return False
 
     def apply_early(self) -> int:
-        """Apply the early messages that follow the fold without a gap. Return the sequence number to fetch up to."""
+        """Apply the queued live messages that continue the fold. Return the sequence number to fetch up to."""
         early = self.catch_up.early
         while early and early[0].entry.sequence <= self.fold.sequence + 1:
             self.known.apply(self.catch_up.take_early().entry)
@@ -126,7 +130,8 @@ class LogTailer:
 
     async def resume(self) -> None:
         """Continue from the log's end. The tailer stays paused if this raises ConnectionError or LogError."""
-        await self.skip_to_end()  # retention may have removed the messages that were stored during the pause
+        # Skip the messages that were stored during the pause, because retention may have removed some of them.
+        await self.skip_to_end()
         self.catch_up.state = TailerState.OPEN
 
     async def skip_to_end(self) -> None:

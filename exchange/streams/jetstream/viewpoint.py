@@ -1,8 +1,9 @@
 """Measures the cluster from one NATS server, through a connection that never fails over to another server.
 
-A node cannot judge its own server through that server alone. It could not tell whether its own server or the others are
-slow, and its requests would wait in the very queue that they are meant to measure. So it also connects to two other
-servers, its *neighbours*. These connections carry nothing else, so they still work when the link is congested.
+A node cannot judge its own server through that server alone. The node could not tell whether its own server or the
+others are slow, and its requests would wait in the very queue that they are meant to measure. So the node also connects
+to two other servers, its *neighbours*. These connections carry only measurements and small messages between the nodes,
+so they still work when the link is congested.
 """
 
 import asyncio
@@ -34,9 +35,10 @@ It is long, because TCP can take seconds to retransmit on a congested link. A ne
 _TRANSFER_KIB = (8, 16, 32, 64, 128, 256)
 """The message sizes of a test transfer. They increase, so that a slow link fails before a long queue builds up."""
 _TRANSFER_TICKS, _TICK_S = 10, 0.05
-"""The timeout for the echo of each test message, as a number of ticks and the length of a tick.
+"""The timeout for the echo of each test message: a number of short waits, and the seconds of each wait.
 
-Counting ticks keeps a pause of this process from using up the timeout.
+With one long timeout, a pause of this process could use it all up, and the link would be blamed. A pause uses up only
+one of the short waits.
 """
 
 
