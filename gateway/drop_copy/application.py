@@ -63,7 +63,10 @@ Most are not supported. They are passed on so that they get a specific reject, N
 """
 
 ACK_INTERVAL_S = 20
-"""The longest wait before a drop copy is asked to acknowledge a report, whatever its HeartBtInt(108)."""
+"""The longest time from sending a report to asking the drop copy's client to acknowledge it.
+
+It does not depend on HeartBtInt(108).
+"""
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
 """The request ID tag of each replay request type. Responses echo the ID."""
@@ -123,7 +126,9 @@ class DropCopyApplication:
         feed_state = DropCopyFeedState(
             session.name, scopes, options.feed_heartbeat_s > 0, owned.application_state, options.dialect, home.dates
         )
-        feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may have died before it saved this
+        # A session that has exchanged messages has had a Logon, even if the saved flag says otherwise. The last owner
+        # may have died before it saved the flag.
+        feed_state.client.has_logged_on |= not owned.is_fresh
         owned.set_state_encoder(feed_state.state)
         self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)
         return self.handlers[session]
@@ -164,11 +169,11 @@ class DropCopyHandler(SessionHandler):
         """By user stream: the end of the reports that the client had acknowledged before this connection."""
         self._feed_heartbeat_at: DeadlineNs | None = None
         self._status_requests: deque[_StatusRequest] = deque()
-        """Status requests not yet published: at most those of one read, because reading pauses meanwhile."""
+        """The status requests that wait to be published. Input pauses meanwhile, so they are all from one read."""
         self._writers: dict[str, ExclusivePublication] = {}
         """The order streams claimed for status requests, by `symbol partition/participant`."""
         self._last_published: dict[ExclusivePublication, tuple[int, int]] = {}
-        """By order stream: the sequence index and MsgSeqNum of its last request at the time when it was claimed."""
+        """By order stream: the last request that earlier owners published to it, as (sequence index, MsgSeqNum)."""
 
     def set_scopes(self, scopes: ScopeHistory) -> None:
         """Apply new scopes, and catch up with the streams that they add."""
@@ -180,7 +185,9 @@ class DropCopyHandler(SessionHandler):
         client.has_logged_on = True
         if client.has_logged_out:
             client.has_logged_out = False
-            self._owned.request_state()  # journal it now, in case the client and this gateway fail together
+            # Journal the cleared flag now. If the client and this gateway failed together, the journal would otherwise
+            # still show that the client had logged out.
+            self._owned.request_state()
         self._renderer.on_logon(self.reports, now)
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
@@ -290,7 +297,7 @@ class DropCopyHandler(SessionHandler):
         """Publish the queued status requests, claiming each order stream on first use.
 
         A request is lost if the gateway fails before publishing it. A resent request is skipped if a previous owner has
-        already published it to all its targets. Its response is then in the session's backlog.
+        already published it to all its targets, because the response is then in the session's backlog.
         """
         with suppress(ClaimRejectedError):  # another gateway now owns the session
             while self._status_requests:

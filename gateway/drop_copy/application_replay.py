@@ -2,9 +2,9 @@
 
 The caller drives it like a trade replay (gateway.drop_copy.trade_replay). A session has one replay at a time.
 
-Mass cancel reports are not replayed. Such a report combines the responses in several user streams, and takes the
-ApplSeqNum of whichever response arrived last. Only the session's journal knows which one that was. The drop copies of
-the canceled orders are replayed as usual.
+Mass cancel reports are not replayed, because the user streams do not show their ApplSeqNums. Such a report combines the
+responses in several user streams, and takes the ApplSeqNum of whichever response arrived last. Only the session's
+journal knows which response that was. The drop copies of the canceled orders are replayed as usual.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -205,7 +205,8 @@ def create_application_replay(
 ) -> ApplicationReplay | Message:
     """Return the replay for an ApplicationMessageRequest(BW), or the BX that rejects it.
 
-    For `ends`, see ApplicationReplay. `in_progress` is true if the session already has a replay running.
+    `ends` gives how far each user stream has been sent. `in_progress` is true if the session already has a replay
+    running.
     """
     request, reject_reason = parse_application_request(message)
     if reject_reason is None and in_progress and request.request_type == RETRANSMISSION:

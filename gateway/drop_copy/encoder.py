@@ -58,7 +58,8 @@ _COPY_INDICATOR = b"797=Y\x01"
 _SUFFIXES: Mapping[bytes, bytes] = {
     EXECUTION_REPORT: _COPY_INDICATOR,
     TRADE_CAPTURE_REPORT: _COPY_INDICATOR,
-    # FIX 4.4 has no CopyMsgIndicator in these (vol. 4 and 5): the drop-copy session implies it.
+    # FIX 4.4 defines no CopyMsgIndicator for the next two types (vol. 4 and 5). The client knows that they are copies
+    # because they arrive on a drop-copy session.
     ORDER_CANCEL_REJECT: b"",
     ORDER_MASS_CANCEL_REPORT: b"",
     VERBATIM_MESSAGE: b"",
@@ -94,7 +95,8 @@ class DropCopyEncoder:
     def report(self, record: Report, session: str) -> Message:
         """Render a record as order entry reports it to `session`, but without the reply routing fields.
 
-        A drop copy uses those tags to identify the originating session.
+        They are left out because a drop copy needs OnBehalfOfCompID(115), a routing field, to name the originating
+        session.
         """
         return render(record, self.symbol_partition, session, False, self._dates)  # noqa: FBT003 - the order path
 
@@ -129,15 +131,15 @@ class MassCancelCopies:
         if not scope.has_session(session, response.participant):
             return None
         if response.scope > MassScope.ALL:
-            # This request was rejected for a scope that exists only in FIX 5.0 SP2. Its report would be invalid on a
-            # FIX 4.4 drop copy.
+            # Send no copy. The request was rejected for a MassCancelRequestType(530) that exists only in FIX 5.0 SP2.
+            # The report would repeat that value, and so be invalid on a FIX 4.4 drop copy.
             return None
         requests = self._by_session.setdefault(session, MassRequests(session))
         report = requests.on_record(stream.symbol_partition, replace(response, route=b""), MonotonicNs(0))
         return None if report is None else stream.wrap(position, session, report)
 
     def state(self) -> dict[str, bytes]:
-        """Return the encoded incomplete responses, by session. The sessions share one size budget."""
+        """Encode the mass cancels that still await responses, by session. All sessions share MAX_STATE_BYTES."""
         budget = MAX_STATE_BYTES // max(1, len(self._by_session))
         states = ((session, requests.state(budget)) for session, requests in self._by_session.items())
         return {session: state for session, state in states if state}

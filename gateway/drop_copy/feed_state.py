@@ -44,7 +44,8 @@ _StatusResponse = StatusReport | StatusUnknown
 MAX_UNPROVED_LOGOUTS = 3
 """How many Logouts in a row may count as proof that the client has its reports, without any acknowledgement.
 
-There is a limit because a client that fails on one report could log on and out for ever without processing it.
+Without a limit, a client that fails on one report could log on and out for ever, and the report would never show as
+unread.
 """
 
 
@@ -170,10 +171,11 @@ class DropCopyFeedState:
         The output has two kinds of item. A ReportBatch holds drop copies of single records. A plain Message is the
         response to a mass request, which is built from several records.
 
-        The records below position `unsent` have been sent already, so they only update the totals. Such a record can
+        The records below position `unsent` have been sent already, so they only update the totals. One of them can
         still complete the response to a mass request, because a new owner may read the streams in another order than
-        the previous owner did. That response is sent with PossResend(97)=Y. A record that is sent again after a reset
-        is not added to the totals twice.
+        the previous owner did. The previous owner may have sent that response too, so it gets PossResend(97)=Y.
+
+        A record that is sent again after a reset is not added to the totals twice.
 
         `reports` caches each record's order-entry report, without reply routing fields. This method fills in the
         entries that it renders.
@@ -283,7 +285,10 @@ def _mark_poss_resend(message: Message) -> Message:
 
 
 def _remove_echo(record: Report) -> Report:
-    """Remove the echoed fields from a status response. The requester's FIX version may not allow them."""
+    """Remove the order's echoed fields from a status response.
+
+    They came from the session that entered the order, and the drop copy's FIX version may not allow them.
+    """
     if not isinstance(record, OrderReport) or record.attributes.options is None:
         return record
     return replace(record, attributes=replace(record.attributes, options=replace(record.attributes.options, echo=b"")))

@@ -98,8 +98,9 @@ class DropCopyRenderer:
         feed_state = self._feed_state
         for output in feed_state.on_records(stream.name, first, records, reports, unsent):
             if not isinstance(output, ReportBatch):
-                # The response to a mass request. Which record completed it is not known here, so use the earliest
-                # cause. That errs on the side of setting PossResend(97).
+                # This is the response to a mass request. `send_summary` decides on PossResend(97) by the cause of the
+                # record that completed it, but that record is not known here. Pass the earliest cause, which at worst
+                # sets the flag needlessly.
                 delivery.send_summary(stream, cause_of(records[0]), output, now)
                 delivery.save_state()
             elif output.positions:
@@ -137,9 +138,10 @@ class DropCopyRenderer:
     def _mark_beginning(self, stream: ReportStream, now: Instant) -> None:
         """Send a feed heartbeat with position 0 before the first drop copy of a FIX 4.2 session.
 
-        This tells the client that the feed starts here, and that no other client has received earlier reports. It has
-        no other way to check that: the totals cover only one day, and FIX 4.2 has no trade replay. The heartbeat has no
-        clock tick, because the feed is not current yet.
+        This tells the client that the feed starts here, and that no other client has received earlier reports. The
+        client has no other way to check that: the totals cover only one day, and FIX 4.2 has no trade replay.
+
+        The heartbeat has no clock tick, because the feed is not current yet.
         """
         self._is_unused = False
         fix = self._owned.fix
@@ -177,8 +179,8 @@ class DropCopyRenderer:
     def on_logon(self, delivery: ReportDelivery, now: Instant) -> None:
         """End the subscriptions, and any replay by ApplSeqNum that a sequence reset has interrupted.
 
-        A reset does not requeue the messages of a replay by ApplSeqNum, so continuing it would leave a gap. A trade
-        replay continues, because a reset does requeue its unacknowledged messages.
+        A reset does not requeue the unacknowledged messages of a replay by ApplSeqNum. If that replay continued, the
+        client could miss some of them. A trade replay does continue, because its unacknowledged messages are requeued.
         """
         if notices := self._subscriptions.end_all():
             self._send_replayed(delivery, notices, now)
@@ -196,13 +198,14 @@ class DropCopyRenderer:
         )
 
     def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
-        # With a higher commit level, replay only the trades that were sent. The others may not have reached that level.
+        # If the session requires a higher commit level, replay only the trades whose drop copies were sent. Later
+        # trades may not have reached that level yet.
         if self._session.level is not None:
             return _find_sent_ends(delivery)
         return {stream.name: StreamEnd(stream.end) for stream in delivery.streams()}
 
     def _continue_replay(self, delivery: ReportDelivery, replay: AnyReplay, payloads: list[bytes] | None) -> None:
-        if replay is not self._replay:  # a reset ended it during the read
+        if replay is not self._replay:  # a sequence reset ended the replay during the read
             return
         self._send_replayed(delivery, replay.on_records(payloads), instant())
         if replay.next_read is None:
@@ -232,7 +235,10 @@ class DropCopyRenderer:
         self._owned.catch_up()
 
     def _send_updates(self, stream: ReportStream, first: int, records: Records, now: Instant) -> None:
-        """Send the updates for records that have just been copied, while the session has room for more output."""
+        """Send each subscription's trade updates for records whose drop copies have just been sent.
+
+        If the session has no room for more output, stop. The subscriptions then read these records again later.
+        """
         owned = self._owned
         for subscription in self._subscriptions.active.values():
             if not owned.room_bytes:
@@ -243,14 +249,18 @@ class DropCopyRenderer:
                 owned.fix.send_stored(*update, now)
 
     async def _catch_up_later(self) -> None:
-        """Leave live delivery. This is deferred, because the dispatcher is iterating over its live sessions."""
+        """Leave live delivery.
+
+        This runs as a task because the dispatcher is iterating over its live sessions, which must not change meanwhile.
+        """
         self._owned.catch_up()
 
     async def _read_for_subscription(self, delivery: ReportDelivery) -> bool:
         """Send the next part of a snapshot or of delayed updates, and return whether there was one."""
         if not self._subscriptions.active:
             return False
-        # Read no further than this gateway has received. After a failover, the previous owner may have sent more.
+        # Read only as far as the drop copies have been sent, and not beyond `stream.end`. After a failover, the
+        # previous owner may have sent records that have not reached this gateway yet.
         ends = {
             stream.name: StreamEnd(min(stream.end, delivery.delivered_end(stream.name)))
             for stream in delivery.streams()

@@ -206,7 +206,8 @@ class TradeReplay(HistoryReplay[Message]):
     def _find_first_match(self, name: str, end: int) -> Steps[tuple[int, int]]:
         """Search a stream for the start of the requested range.
 
-        Return the position at which to start reading, and a position below which retention has removed all records.
+        Return (first, retained_from). `first` is the position at which to start reading. All records below
+        `retained_from` are known to have been removed by retention.
         """
         search = LogSearch(0, end)
         for position in search:
@@ -251,7 +252,8 @@ class TradeReplay(HistoryReplay[Message]):
 
     def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
         if self._scope.has_settlement(record, stream) and self._request.includes(record):
-            # The News gets no ApplSeqNum, because it can be sent ahead of live drop copies with lower numbers.
+            # Send this News without an ApplSeqNum. It can overtake live drop copies that have lower numbers, and would
+            # then look out of sequence.
             msg_type, body = settlement_news(stream.partition("/")[0], record)
             self._output.append((msg_type, POSS_RESEND + body))
 
@@ -266,7 +268,7 @@ def _list_cause_ranges(request: TradeRequest, amendments: Amendments) -> list[ra
     if request.cause is None or request.symbol_partition is None:
         return [range(FOREVER)]
     own = range(request.cause, request.cause + 1)
-    if request.number is None:  # an ExecID names one report
+    if request.number is None:  # the request is by ExecID, which names one report and no later amendments
         return [own]
     index = amendments.get(request.symbol_partition) or AmendmentIndex()
     commands = index.commands.get((request.cause, request.number), ())

@@ -41,7 +41,10 @@ from gateway.messages.trade_capture import (
 from gateway.messages.value_texts import TradeDates
 
 MAX_SUBSCRIPTIONS: Final = 10
-"""The most subscriptions per session. Each can add one message per fill, which the journal stores in full."""
+"""The most subscriptions per session.
+
+They are limited because each can add one message per fill, and the journal stores those messages in full.
+"""
 
 
 class TradeSubscription:
@@ -82,7 +85,7 @@ class TradeSubscription:
         """Return the updates for a stream's records from position `first`.
 
         The records are ignored if the snapshot is incomplete, or if earlier records of the stream have not been
-        processed. `find_missed` has them read again later.
+        processed. The subscription's position then stays behind, so `find_missed` returns a read for them later.
         """
         start = self._positions.get(stream, 0)
         if self.snapshot.next_read is not None or start < first:
@@ -121,7 +124,7 @@ class TradeSubscriptions:
         self._dates = dates
 
     def list_ids(self) -> tuple[bytes, ...]:
-        """Return the IDs of the active subscriptions, and of earlier ones whose end the client has not been told of."""
+        """Return the IDs of the active subscriptions, and of the ended ones for which the client is owed a notice."""
         return (*self._earlier_ids, *self.active)
 
     def end_all(self) -> list[Message]:

@@ -46,7 +46,7 @@ from gateway.sessions.journal_reader import read_state
 
 MEASURE_INTERVAL_S = 2
 SEARCH_LOOP_PERCENT = 10
-"""Share of a gateway's event loop for the measurement."""
+"""The percentage of a gateway's event loop that the measurement may use."""
 _RECORDS_PER_BATCH = 100
 _RECORDS_PER_TURN = 5_000
 """The most records of one stream to search in one round, so that a long search does not delay the other sessions."""
@@ -54,10 +54,11 @@ _TURN_TIMEOUT_S = 10
 _VALID_NS = 30 * SECOND_NS
 """How long a measurement stays valid.
 
-A gateway that cannot read the journals for longer reports no ages, and leaves that to the other gateways.
+If a gateway has been unable to read the journals for longer than this, it stops reporting ages. The other gateways
+still report theirs.
 """
 _CLOSING_NS = 60 * SECOND_NS
-"""The time after the close in which a report still counts as part of trading hours, as closing auction fills do."""
+"""How long after the close a report still counts as part of trading hours. This covers the closing auction's fills."""
 log = logger()
 
 
@@ -81,9 +82,9 @@ class _StreamSearch:
 class _SessionSearch:
     """The measurement state of one session.
 
-    `streams` has the search of each user stream. `receipts` caches what the journal showed when it ended at
-    `journal_end`. `failing_since` is set while the measurements fail. The reported age is then only a lower bound, and
-    may be 0.
+    - `streams`: the search of each user stream.
+    - `receipts`: a cache of what the journal shows. It is valid while the journal ends at `journal_end`.
+    - `failing_since`: set while the measurements fail. The reported age is then only a lower bound, and may be 0.
     """
 
     receipts: Receipts | None = None
@@ -198,7 +199,9 @@ class UnreadMeter:
         if receipts is None:
             return
         client = read_client_history(receipts.application_state)
-        # The client's Logouts have stopped counting as receipts, so search again from its last acknowledgement.
+        # The client has logged out too often without acknowledging anything, so its Logouts do not count as receipts
+        # any more. The searches have skipped reports because of those Logouts. Restart them from the last
+        # acknowledgement.
         if search.client.logout_ends and not client.logout_ends:
             search.streams.clear()
         search.client = client
@@ -253,7 +256,8 @@ class UnreadMeter:
 
 
 def _is_exempt(session: SessionContext) -> bool:
-    # A change of `occasional_reader` applies at once, even while other settings wait for a disconnect.
+    # Use the pending settings, if any. They normally wait for a disconnect, but a change of `occasional_reader` applies
+    # at once.
     entry = session.entry if session.pending is None else session.pending[0]
     return session.disabled or entry.occasional_reader
 
@@ -264,11 +268,13 @@ def _find_received_ends(acked: dict[str, int], client: ClientHistory) -> dict[st
 
 
 def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out: bool) -> int:
-    """Return a report's age without the time before the market last opened. It is negative while the market is closed.
+    """Return a report's age, counted from the market's last opening if the report is older than that.
 
-    A client need not log on while the market is closed, so that time does not count against it. The exception is a
-    client that did not log out and still lacks a report from before the close. That client has failed, so the report's
-    full age counts.
+    The result is negative while the market is closed. A client need not log on then, so that time does not count
+    against it.
+
+    The exception is a client that did not log out and still lacks a report from before the close. That client has
+    failed, so the report's full age counts.
     """
     closed = _find_last_closed(schedule, now)
     if closed is None or (not has_logged_out and now - age_ns < closed.start + _CLOSING_NS):

@@ -1,8 +1,10 @@
 """Applies the gateway's admission checks to a request: its age, the session's throttle and any stall. Sans-I/O.
 
-A request that fails a check is still sequenced, and the matcher rejects it (architecture, rejections). The checks
-depend on timing, so a resend of the same request might pass them. Because the first outcome is in the log, the resend
-is recognized as a duplicate instead. The session sends a Reject(3) only for a FIX protocol violation.
+A request that fails a check is still sequenced, and the matcher rejects it (architecture, rejections). This matters
+because the checks depend on timing, so a resend of the same request might pass them. With the original in the log, the
+resend is recognized as a duplicate, and is not executed.
+
+The session sends a Reject(3) only for a FIX protocol violation.
 """
 
 from collections.abc import Collection
@@ -103,12 +105,12 @@ class StallGate:
         self._detector = detector
         self._announced: list[str] = []
         self.delayed_since: MonotonicNs | None = None
-        """The time at which the oldest unprocessed input may have begun to wait, or None if no input waits."""
+        """Since when the oldest unprocessed input may have been waiting, or None if no input waits."""
         self._was_delayed = False
         """Whether input has waited since the previous check."""
 
     def on_input_delayed(self, since: MonotonicNs) -> None:
-        """Note that input is held, or waits for a sequence gap to close."""
+        """Note that input is held by the connection, or waits for a MsgSeqNum gap to be filled."""
         self._was_delayed = True
         if self.delayed_since is None:
             self.delayed_since = since
@@ -116,7 +118,8 @@ class StallGate:
     def on_input_processed(self, sent_at: MonotonicNs) -> None:
         """Advance `delayed_since` to the sending time of the last processed message.
 
-        Without this, the gate would never reopen for a member that always has some input queued.
+        All input that still waits was sent later. Without this step, a member that always has some input queued would
+        seem to have been waiting since the stall, and its gate would never reopen.
         """
         if self.delayed_since is not None and sent_at > self.delayed_since:
             self.delayed_since = sent_at
@@ -194,13 +197,14 @@ def admit(
 ) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
-    `resend_end` is the last MsgSeqNum that the member was asked to resend. Orders and replaces are rejected if they are
-    for a partition in `stalled`, or older than the session's `stale_after_s`. `echo_tags` are the extra tags that they
-    may carry, to be echoed in their reports.
+    `resend_end` is the last MsgSeqNum that the member was asked to resend. An order or replace is rejected if it is for
+    a partition in `stalled`, or older than the session's `stale_after_s`. `echo_tags` are the extra tags that an order
+    or replace may carry, and that its reports echo.
     """
     verdict = Verdict.ADMITTED
     if throttle is not None:
-        # Also check that the resend was requested. Otherwise PossDupFlag(43)=Y would let any order bypass the throttle.
+        # Count a message as a resend only if the gateway has asked for its MsgSeqNum. Resends are not throttled, so any
+        # order could otherwise bypass the throttle by setting PossDupFlag(43)=Y.
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(Tag.POSS_DUP_FLAG) == b"Y"
         verdict = throttle.check(message.msg_type, is_resend, now, delay.held_ns)
     must_log_out = verdict is Verdict.REJECTED_WITH_LOGOUT
@@ -241,7 +245,8 @@ def find_resend_age(message: ApplicationMessage) -> int | None:
 def _has_gone_stale(entry: Session, message: ApplicationMessage, delay_ns: int) -> bool:
     """Return whether an order became older than `stale_after_s` during the `delay_ns` since it was sent.
 
-    The result is False for a resend that was already too old when it was resent, because the matcher rejects that.
+    The result is False for a resend that was already too old when the client resent it. The matcher rejects such a
+    resend itself.
     """
     age_ns = find_resend_age(message) or 0
     return entry.stale_after_s > 0 and age_ns <= entry.stale_after_s * SECOND_NS < age_ns + delay_ns

@@ -1,4 +1,4 @@
-"""The application on the order-entry port. Orders are published once per read, not once per message."""
+"""The application on the order-entry port. It publishes the orders of each socket read as one batch per partition."""
 
 from collections.abc import Mapping, Sequence
 from weakref import WeakKeyDictionary
@@ -132,7 +132,8 @@ class OrderEntryApplication:
             handler.announce_stalls(now)
             handler.check_queue(now)
         sessions = [session.owned for session in self.handlers if session.owned is not None]
-        # This includes a session that has logged out, and stays connected only until its last output is journalled.
+        # Find the sessions whose output waits for the journal. Include those that have logged out, because they stay
+        # connected until their last output is journalled.
         waiting = [owned for owned in sessions if owned.active and owned.is_awaiting_journal]
         before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
         has_progressed = any(end > before.get(name, end) for name, end in self._journal_ends.items())
@@ -221,8 +222,11 @@ class OrderEntryHandler(SessionHandler):
         sending_time, delay_ns, is_plain = b"", 0, is_unrestricted
         for message in messages:
             if sequenced and message.msg_seq_num in sequenced:
-                continue  # deduplicate before admission, which might now give a different result
-            # A sandbox ignores delays, because its client may be stopped in a debugger or have a simulated clock.
+                # Skip a resend that a previous owner has already published. Do so before the admission checks, whose
+                # result could differ from the first time.
+                continue
+            # Measure the delay once per distinct SendingTime(52). A sandbox (`holds_requests`) does not measure it,
+            # because its client may be stopped in a debugger or have a simulated clock.
             if message.fields[Tag.SENDING_TIME] != sending_time and not holds_requests:
                 sending_time = message.fields[Tag.SENDING_TIME]
                 delay_ns = self._owned.fix.measure_delay(sending_time, now)
@@ -231,7 +235,8 @@ class OrderEntryHandler(SessionHandler):
                 for tag, value in defaults:
                     message.fields.setdefault(tag, value)
             outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
-            # The exact type excludes SlowPathRequest, whose extra fields only `admit` handles.
+            # Convert directly if no admission check can fail. The exact type test leaves out the subclass
+            # SlowPathRequest, whose extra fields only `admit` handles.
             if is_plain and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:
                 outcome = convert(home, message)
             else:
@@ -253,14 +258,16 @@ class OrderEntryHandler(SessionHandler):
                     batch.mass_requests += 1
         for partition, batch in staged.items():
             self._publish(partition, batch, now)
-        # Skip this during a sequence gap: messages older than these may still be waiting for the gap to be filled.
+        # Tell the gate that the input sent up to the last of these messages is processed. That does not hold during a
+        # MsgSeqNum gap, because older messages may still be waiting for the gap to be filled.
         if self._gate.delayed_since is not None and not self._owned.fix.has_inbound_gap:
             self._gate.on_input_processed(MonotonicNs(now.monotonic - delay_ns))
         session.check_in_flight()
 
     def _admit(self, message: ApplicationMessage, delay_ns: int, now: Instant) -> RoutedRequest | SessionReject:
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
-        # Include a resend's age, because the order may have waited out a stall in the client's engine.
+        # Count a resend's age as waiting time. The order may have been queued in the client's engine throughout a
+        # stall, and must then be rejected like one that waited in the gateway.
         stalled = self._gate.closed_partitions(now.monotonic, find_resend_age(message))
         held_ns = now.monotonic - (self._owned.connection.held_input.since or now.monotonic)
         delay = Delay(delay_ns, min(delay_ns, held_ns))
@@ -309,7 +316,7 @@ class OrderEntryHandler(SessionHandler):
         owned, waited_ns = self._owned, now.monotonic - (self._gate.delayed_since or now.monotonic)
         if not owned.active or not owned.fix.established:
             return
-        self._session.check_in_flight()  # the intake's `session_limit` changes during some stalls
+        self._session.check_in_flight()  # check again, because a stall can change the intake's `session_limit`
         if owned.connection.held_input.is_paused:
             self._limit_mass_requests()
         if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:

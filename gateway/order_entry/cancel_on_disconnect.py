@@ -31,7 +31,7 @@ After GATEWAY_TIMEOUT_TICKS without one, a matcher treats the gateway's sessions
 DISCONNECT_OUTCOME_TIMEOUT_S = 2
 """How long a Logon waits for the partitions to agree on whether the previous disconnect canceled the orders.
 
-After that, a partition that has not answered is told to cancel if any other partition has canceled.
+After this time, the Logon proceeds. If any partition has canceled, those that have not answered are told to cancel too.
 """
 log = logger()
 
@@ -50,9 +50,12 @@ class CancelOnDisconnect:
     ) -> None:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
 
-        A member token's session has stricter rules. GTC orders are canceled too, and a Logout counts as a disconnect. A
-        new Logon within the grace period does not prevent the cancel either. That Logon comes from the monitor, so it
-        does not show that the member's program is alive.
+        A member token's session has stricter rules:
+
+        - GTC orders are canceled too.
+        - A Logout counts as a disconnect.
+        - A new Logon within the grace period does not prevent the cancel. That Logon comes from the monitor, so it does
+          not show that the member's program is alive.
         """
         options, is_token = session.entry, find_token_name(session.name) is not None
         settings = DisconnectSettings(
@@ -113,7 +116,10 @@ class CancelOnDisconnect:
                 self._heartbeat_tasks[partition] = spawn(self._send_heartbeats(partition))
 
     async def _send_heartbeats(self, partition: str) -> None:
-        """Send heartbeats to one partition. Each has its own task, so one sequencer outage cannot block the others."""
+        """Send heartbeats to one partition.
+
+        Each partition has its own task, so that the outage of one sequencer does not stop the other heartbeats.
+        """
         client, payload = self._clients[partition], encode(GatewayAlive(self._instance_id))
         writer = client.publication(partition, gateway_stream(self._gateway), None, from_end=True)
         while True:

@@ -42,8 +42,8 @@ class DisconnectSettings:
 class SessionConnectionState:
     """Tracks what each of `partitions` knows of one connection, and builds the records for its order streams.
 
-    `fencing_token` is that of the session's journal, and identifies the connection. The methods' arguments
-    `sequence_index` and `last_number` identify the last message received from the client.
+    `fencing_token` identifies the connection. It is the token with which the session's journal was claimed. In the
+    methods, `sequence_index` and `last_number` identify the last message received from the client.
     """
 
     def __init__(self, partitions: Iterable[str], settings: DisconnectSettings, fencing_token: int) -> None:
@@ -100,10 +100,10 @@ class SessionConnectionState:
         return latest is not None and latest.canceled_for >= self._fencing_token
 
     def completions(self, sequence_index: int, last_number: int, timed_out: bool = False) -> list[tuple[str, bytes]]:
-        """Return (partition, payload) for each partition that must repeat a cancel that another partition has made.
+        """Return the records that tell the remaining partitions to cancel, if another partition has canceled.
 
-        Each partition is returned only once per cancel. With `timed_out`, partitions that have not answered are
-        included, so that the cancel reaches them before any new request.
+        Each item is (partition, payload). A partition is returned only once per cancel. With `timed_out`, partitions
+        that have not answered are included, so that the cancel reaches them before any new request.
         """
         latest = self._latest()
         if latest is None:
@@ -119,8 +119,8 @@ class SessionConnectionState:
     def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> list[bytes]:
         """Return the disconnect records, which go to every partition.
 
-        If there is no grace period, a second record has the orders canceled at once. Otherwise they would stay live
-        until the next clock tick.
+        If there is no grace period, a second record tells the matchers to cancel the orders at once. Without it, the
+        orders would stay live until the next clock tick.
         """
         settings, token = self._settings, self._fencing_token
         cancels = settings.cancels and (end is ConnectionEnd.LOST or settings.always)

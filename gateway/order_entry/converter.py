@@ -77,7 +77,7 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
 """The record for a message of one of SINGLE_REQUEST_TYPES."""
 
-# Every valid Side(54), with the side to report for it. H (sell undisclosed) is reported as 7 (undisclosed), because
+# Maps every valid Side(54) to the side that reports state. H (sell undisclosed) becomes 7 (undisclosed), because
 # reports are rendered as FIX 4.4, which lacks H.
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _LIMIT = int(OrderType.LIMIT)
@@ -115,7 +115,7 @@ _MISSING_SYMBOL = SessionReject(SessionRejectReason.REQUIRED_TAG_MISSING, Tag.SY
 _NO_SYMBOL = b"[N/A]"
 _IDENTIFIER_KINDS = {source.encode(): kind for kind, source in SECURITY_ID_SOURCES.items()}
 _EXCHANGE_SYMBOL = b"8"
-"""The SecurityIDSource(22) with which SecurityID(48) is the venue's symbol."""
+"""The value of SecurityIDSource(22) that means that SecurityID(48) holds the venue's own symbol."""
 _SCOPES = {
     ORDER_MASS_CANCEL_REQUEST: (Tag.MASS_CANCEL_REQUEST_TYPE, {b"%X" % scope: scope for scope in range(1, 13)}),
     ORDER_MASS_STATUS_REQUEST: (Tag.MASS_STATUS_REQ_TYPE, {b"%d" % scope: scope for scope in range(1, 11)}),
@@ -147,8 +147,9 @@ _ON_CLOSE_TIMES_IN_FORCE = SupportedValues(
 )
 _TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
 _IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
-# The times in force that a replace of a limit order may have. A resting order is never IOC or FOK. The gateway checks
-# this, and not only the matcher, because this reject takes precedence over price errors (rules.md).
+# The times in force that a replace of a limit order may have. They exclude IOC and FOK, because such an order never
+# rests. The gateway has to check this before it parses the price, because this reject takes precedence over price
+# errors (rules.md). The matcher's own check would come too late for that.
 _RESTING_TIMES_IN_FORCE = SupportedValues(
     RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if it not in _IMMEDIATE}
 )
@@ -240,9 +241,11 @@ class RequestConverter:
         """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
 
         `reject_reason` is set if an order or replace has failed admission, and the matcher then rejects it. The record
-        still goes to the message's normal partition. A resend might pass admission, and must be recognized there as
-        already sequenced (architecture, sessions). A rejected replace keeps its terms, because the matcher still
-        reduces or cancels an order that exceeds them.
+        still goes to the message's normal partition. A resend that passes admission would go there too, and that
+        partition must recognize it as already sequenced (architecture, sessions).
+
+        The record of a rejected replace keeps the requested terms. The matcher needs them, because it still reduces or
+        cancels the order if the replace asked for less risk (a refused replace).
 
         A possible duplicate is wrapped in a PossDupRequest, so that the matcher can report on the original order. The
         matcher rejects a resend that is older than `stale_after_s` seconds, unless that is 0. The FIX session has
@@ -369,8 +372,9 @@ class RequestConverter:
         except InvalidTermError as error:
             partition = home_partition
             if error.reject_reason in UNIT_REJECTS and self._listings[symbol].is_revised:
-                # The instrument has changed, so this may be a resend of an order that was valid with the old tick or
-                # lot size. Send it to the symbol's partition, which would recognize its ClOrdID.
+                # An invalid order normally goes to the home partition. But this instrument's settings have changed, so
+                # the order may be a resend of one that was valid with the old tick or lot size. Send it to the symbol's
+                # partition, which can recognize the ClOrdID of the original.
                 partition = self._listings[symbol].partition
             return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
         account_text = None if account is None else account.decode("latin-1")
@@ -395,7 +399,7 @@ class RequestConverter:
         return None
 
     def _partition_of(self, fields: Fields, otherwise: str) -> str:
-        """Return the partition named in the request's OrderID, which holds the order's state, or `otherwise`."""
+        """Return the partition that the request's OrderID names, or `otherwise` if it names no known partition."""
         order_id = fields.get(Tag.ORDER_ID)
         if order_id is None:
             return otherwise
@@ -415,8 +419,8 @@ class RequestConverter:
     def _resolve_security_id(self, fields: Fields) -> None:
         """Look up the instrument of a request's SecurityID(48), and set Symbol(55). Raises InvalidTermError.
 
-        If the request has a symbol too, the two must not contradict each other. An identifier that the venue cannot
-        verify is then ignored.
+        If the request also has a symbol, the SecurityID must not contradict it. If the venue has no identifier of that
+        kind to compare with, it uses the symbol and ignores the SecurityID.
         """
         symbol = fields.setdefault(Tag.SYMBOL, _NO_SYMBOL)
         security_id, source = fields[Tag.SECURITY_ID], fields.get(Tag.SECURITY_ID_SOURCE, b"")
@@ -455,7 +459,8 @@ class RequestConverter:
             return reject
         listing = self._find_listing(fields[Tag.SYMBOL])
         partition = self._partition_of(fields, home_partition if listing is None else listing.partition)
-        # A status request has no reject record. It is answered as if its symbol were unknown.
+        # There is no record for an invalid status request. Replace its symbol with one that does not exist, so that the
+        # matcher answers that the order is unknown.
         if message.msg_type == ORDER_STATUS_REQUEST:
             return partition, structs.replace(_build_status_request(partition, message, route), symbol="[N/A]")
         return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
@@ -490,7 +495,7 @@ def add_echo(
 ) -> OrderStreamPayload:
     """Copy the message's fields with the given `tags` into an order or replace, so that its reports echo them.
 
-    If the fields exceed ECHO_BYTES, return a record that has the matcher reject the request.
+    If the fields exceed ECHO_BYTES, return an invalid request instead, which the matcher will reject.
     """
     echo, request = encode_echo(message.fields, tags), record.request if isinstance(record, PossDupRequest) else record
     if len(echo) <= ECHO_BYTES:
@@ -536,7 +541,8 @@ def _build_change_request(
     is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
     _check_supported(fields, listing, is_priced, unsupported)
     instructions = None if is_plain else parse_instructions(fields)
-    # A market-to-limit order can be entered with Price(44)=0, which a replace then repeats.
+    # Treat Price(44)=0 on a market-to-limit order as no price. Such an order can be entered with that value, and a
+    # replace then repeats it.
     has_price = (
         is_priced and Tag.PRICE in fields and (order_type in _PRICED_TYPES or not ZERO.fullmatch(fields[Tag.PRICE]))
     )
@@ -561,7 +567,10 @@ def _parse_change_fields(
 
 
 def _parse_order_position(fields: Fields, partition: str) -> int | None:
-    """Return the position in OrderID(37): None if it is absent, NO_ORDER if it names no order of `partition`."""
+    """Return the order's position, which is part of OrderID(37).
+
+    The result is None if the request has no OrderID, and NO_ORDER if the OrderID names no order of `partition`.
+    """
     if Tag.ORDER_ID not in fields:
         return None
     named, position = split_order_id(fields[Tag.ORDER_ID].decode("latin-1"))

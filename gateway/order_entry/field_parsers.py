@@ -47,7 +47,7 @@ class InvalidTermError(Exception):
 
 
 class SupportedValues(dict[bytes, _Value]):
-    """Maps the supported FIX values of a field to those stored in records. Any other raises InvalidTermError."""
+    """Maps a field's supported FIX values to the values in records. An unsupported value raises InvalidTermError."""
 
     def __init__(self, reject_reason: RejectReason, values: Mapping[bytes, _Value]) -> None:
         super().__init__(values)
@@ -170,7 +170,7 @@ class ValueParser:
         self._max_floors = UnitParser(lot_mantissa, lot_decimals, MAX_FLOOR_REJECTIONS)
 
     def add_to(self, options: OrderOptions | None, fields: Fields) -> OrderOptions | None:
-        """Parse these fields of an order or replace, and return `options` with them added. Raises InvalidTermError."""
+        """Return `options` with any MinQty, expiry, StopPx and MaxFloor of `fields` added. Raises InvalidTermError."""
         min_qty = self._parse_min_qty(fields[Tag.MIN_QTY]) if Tag.MIN_QTY in fields else 0
         time = _parse_expire_time(fields[Tag.EXPIRE_TIME]) if Tag.EXPIRE_TIME in fields else 0
         date = _parse_expire_date(fields[Tag.EXPIRE_DATE]) if Tag.EXPIRE_DATE in fields else 0
@@ -200,7 +200,8 @@ class ValueParser:
         return self._stop_prices[fields[Tag.STOP_PX]]
 
     def _parse_max_floor(self, fields: Fields) -> int:
-        # Unlike StopPx=0, MaxFloor=0 is rejected instead of ignored. It asks for a fully hidden order.
+        # MaxFloor=0 is rejected by the parser, because it asks for a fully hidden order. (StopPx=0, by contrast, is
+        # ignored on an order that is not a stop.)
         max_floor, *others = {
             self._max_floors[fields[tag]] for tag in (Tag.MAX_FLOOR, Tag.DISPLAY_QTY) if tag in fields
         }

@@ -30,16 +30,18 @@ from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.owned_session import OwnedSession
 
 _ORDER_LIST_INTERVAL_NS = SECOND_NS
-"""The least time between two lists of live orders, which a session can get at each Logon.
+"""The least time between two lists of a session's live orders.
 
-The matcher never throttles these requests, so this interval limits the records that repeated Logons can cause.
+A session can be configured to get such a list at each Logon. The matcher never throttles the requests for it, so only
+this interval limits the records that repeated Logons can cause.
 """
 
 
 def list_recipients(session: Session) -> tuple[str, ...]:
-    """Return the names that select an order-entry session's streams in a dispatcher.
+    """Return the names under which a dispatcher keeps an order-entry session's streams.
 
-    The participant's name selects its user streams, and the name of its mailbox selects its news stream.
+    The user streams are under the participant's name, such as `ACME`. The news stream is under the name of the
+    participant's mailbox, such as `ACME/news`.
     """
     if find_token_name(session.comp_id) is not None:  # the member API reads the news itself
         return (session.participant,)
@@ -80,7 +82,7 @@ class OrderReports:
     def render_backlog(
         self, delivery: ReportDelivery, stream: ReportStream, first: int, records: Records, unsent: int
     ) -> int:
-        """See ReportRenderer. Without a StreamProgress, `first` is always `unsent`."""
+        """See ReportRenderer. `unsent` is not needed, because for order entry it always equals `first`."""
         records = self._truncate_at_order_list(records)
         for _, output in render_reports(stream, records, first, {self._session.name: delivery}, [None] * len(records)):
             if isinstance(output, ReportBatch):
@@ -90,7 +92,10 @@ class OrderReports:
         return len(records)
 
     def _truncate_at_order_list(self, records: Records) -> Records:
-        """Truncate the records at the end of the Logon's order list, while that list is incomplete."""
+        """Drop the records that follow this partition's part of the Logon's order list, while the list is incomplete.
+
+        They are read again once every partition has listed its orders.
+        """
         if self._mass_requests.awaits_order_list:
             for index, record in enumerate(records, 1):
                 if isinstance(record, MassStatusReported) and record.scope == MassScope.AT_LOGON:
@@ -144,17 +149,22 @@ class OrderReports:
             self._orders.on_connection_state(stream.symbol_partition_name, record)
             return
         if delivery.is_requeued(stream.name, position):
-            return  # This record was processed before a sequence reset. Its response is requeued as a stored message.
+            # The record was already processed before a sequence reset. The response that it led to is requeued as a
+            # stored message, so do not build it again.
+            return
         response = self._mass_requests.on_record(stream.symbol_partition_name, record, now.monotonic)
         if response is not None:
             delivery.send_summary(stream, record.cause, response, now)
-        # The cursor and the open requests are saved together, so that the next owner counts each response once.
+        # Save the read cursor and the open requests in the same state record. Otherwise the next owner could count this
+        # response twice, or not at all.
         delivery.mark_consumed(stream.name, position)
         delivery.save_state(self._orders.save_mass_requests)
 
     def send_partial_responses(self, delivery: ReportDelivery, now: Instant) -> None:
         """Send one partial response for each mass request that has timed out."""
-        if delivery.is_catching_up():  # do not time out: the responses may be waiting in the backlog
+        # While the session catches up, the partitions' responses may be waiting in its backlog. So restart the timeouts
+        # instead of letting them expire.
+        if delivery.is_catching_up():
             self._mass_requests.restart_timeouts(now.monotonic)
         for response in self._mass_requests.overdue(now.monotonic):
             self._owned.fix.send_stored(*response, now)

@@ -61,10 +61,13 @@ class OrderStreams:
     ) -> None:
         self.writers: dict[str, ExclusivePublication] = {}
         self.sequenced: set[int] = set()
-        """MsgSeqNums above `settled_inbound_seq_num` that are already in a stream. They are skipped if resent."""
+        """The inbound MsgSeqNums that a previous owner published, but did not journal as durable.
+
+        The client is asked to resend these messages. They are then skipped, because they are in a stream already.
+        """
         self.mass_requests = MassRequests(entry.comp_id, mass_timeout_s)
         self.connection_state: SessionConnectionState | None = None
-        """Tracks the connection for cancel on disconnect. None if neither it nor the previous connection uses that."""
+        """The connection's state for cancel on disconnect. None if neither this nor the previous connection uses it."""
         self._owned = owned
         self._saved = SavedState.decode(owned.application_state)
         self._stream = order_stream(entry.participant, entry.comp_id)
@@ -95,7 +98,8 @@ class OrderStreams:
         if self.connection_state is None:
             return
         self.connection_state.on_report(symbol_partition, report)
-        # If a partition considered this gateway dead and canceled the orders, disconnect so that the others do too.
+        # A partition may have considered this gateway dead, and canceled the session's orders. Then abort the
+        # connection, so that the other partitions cancel their orders too.
         if self.connection_state.is_canceled and not self._owned.must_abort:
             log.warning(
                 "client disconnected because a partition has not heard from this gateway",
@@ -122,8 +126,8 @@ class OrderStreams:
         """Find the requests that the previous owner sequenced, and complete its mass requests."""
         recent = {name: await self._read_sequenced_requests(name, self.writers[name]) for name in self.writers}
         self.sequenced = {request.msg_seq_num for records in recent.values() for request in records}
-        # Requests in the current sequence show that the client knows of the last reset. The previous owner may have
-        # died before it could journal that.
+        # If the client has sent requests under the current sequence index, it has applied the last reset. Tell the FIX
+        # session, because the previous owner may have died before it could journal that fact.
         if self.sequenced:
             self._owned.fix.confirm_reset()
         self.mass_requests.restore(self._saved.mass_requests, instant().monotonic)
@@ -135,8 +139,9 @@ class OrderStreams:
     ) -> None:
         """Complete the mass requests that the previous owner published to only some of their target partitions.
 
-        Each is published to its remaining targets, ahead of any newer request. This waits until they are durable. The
-        Logon may reset the sequence numbers, and a later recovery would not look for requests from before that reset.
+        Each request is published to its remaining targets, ahead of any newer request. This method then waits until
+        those records are durable. The Logon may reset the sequence numbers, and a later recovery would not look for
+        requests from before that reset.
 
         Requests after `journalled_seq_num` are also tracked as open. An earlier request is either in `mass_requests`
         already, or has been answered.
@@ -171,7 +176,7 @@ class OrderStreams:
                 ]
             except HistoryRemovedError:
                 if count == 1:
-                    break  # records removed by retention became durable long ago
+                    break  # Retention has removed this record. It was durable long ago, so the search can stop here.
                 count //= 2
                 continue
             durable = self._owned.durable_inbound

@@ -39,7 +39,7 @@ _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5
 """How long to wait for another gateway to finish releasing a session."""
 REPLAY_LOOP_PERCENT = 80
-"""The share of a gateway's event loop that backlogs, resends and replays may use together. Above it, they pause."""
+"""The percentage of the event loop's time that all backlogs, resends and replays may use. They pause to keep to it."""
 log = logger()
 
 
@@ -51,13 +51,16 @@ class SessionProfile(NamedTuple):
     start_positions: Mapping[str, int] = {}
     """By user stream: where the backlog of a new session starts."""
     ack_interval_s: int = 0
-    """The longest wait before the client is asked to acknowledge a report. See SessionSettings."""
+    """The longest time from sending a report to asking the client to acknowledge it. See SessionSettings."""
     sends_ahead: bool = False
     """Whether messages may be sent before they are journalled, because they are never resent. See MessageStore."""
 
 
 class SessionAcquirer:
-    """Acquires sessions for one gateway. `clients` is keyed by partition; for `stream_names` see MessageStore."""
+    """Acquires sessions for one gateway.
+
+    `clients` is keyed by partition. `stream_names` lists the names of the user streams by their numbers.
+    """
 
     def __init__(
         self,
@@ -96,17 +99,20 @@ class SessionAcquirer:
         try:
             state, reason = await self._recover_state(entry, writer, profile)
             if not writer.next:
-                # The session looks new, so earlier resets do not concern it. A reset for a data loss still applies: the
-                # journal may be empty only because it was lost, and the member's numbers are then ahead.
+                # The journal is empty, so the session looks new, and earlier resets do not concern it. Mark them as
+                # applied, except a reset for a data loss. The journal may be empty only because it was lost, and the
+                # member's sequence numbers are then ahead of the venue's.
                 state.mark_resets_applied({cause: number for cause, number in resets.items() if cause != LOSS})
             if LOSS in resets and resets[LOSS] >= state.applied_resets.get(LOSS, 0):
-                # After a data loss, even a journal that looks complete may lack its last records, for example if it was
-                # restored from a backup.
+                # A reset for a data loss is outstanding. Even a journal that looks complete may then lack its last
+                # records, for example if it was restored from a backup. Any report from before the loss may have been
+                # sent already, so give all of them PossResend(97)=Y.
                 await self._mark_poss_resend(state, cause_end=resets[LOSS])
             state.participant, state.application = entry.participant, entry.purpose
             wire_format = select_wire_format(begin_string, entry.dialect, entry.time_decimals)
             if state.wire_format.begin_string == begin_string or state.is_fresh:
-                state.wire_format = wire_format  # the previous owner's config may have differed
+                # Use this gateway's dialect and time format. The previous owner's config may have differed.
+                state.wire_format = wire_format
             fix = self._create_fix_session(entry, profile, state.numbers, wire_format)
             journal = SessionJournal(state, writer.next, NO_EPOCH)
             max_ahead = find_max_ahead(self._limits) if profile.sends_ahead else 0
@@ -116,12 +122,14 @@ class SessionAcquirer:
         except BaseException:
             writer.release()
             raise
-        if writer.lost:  # another gateway took over during a sequencer outage, before `on_lost` was set
+        # Another gateway may have taken the session during a sequencer outage. The writer's `on_lost` callback is not
+        # set yet, so check for that here.
+        if writer.lost:
             owned.stop()
             owned.close()
             raise ClaimRejectedError(ClaimRejectReason.FENCED, f"{entry.comp_id} was acquired by another gateway")
-        # Recording the epoch tells the next owner that the journal lists every message sent. That is not true of a
-        # session that sends ahead, so it keeps NO_EPOCH.
+        # Record the current epoch. It tells the next owner that the journal lists every message sent. A session that
+        # sends ahead of its journal cannot promise that, so it keeps NO_EPOCH.
         if not profile.sends_ahead:
             journal.partition_epoch = self._epoch
             writer.on_resumed = partial(self._resume, journal)
@@ -200,7 +208,8 @@ class SessionAcquirer:
             return state, StateChangeReason.OPENED
         state.next_out += self._limits.unsettled_seq_nums + 1
         await self._mark_poss_resend(state)
-        # The jump needs no warning for a member token's session, because only the monitor sees its sequence numbers.
+        # For a member token's session, log the skipped MsgSeqNums only as information. No member sees that session's
+        # numbers, only the monitor.
         report = log.warning if entities.find_token_name(entry.comp_id) is None else log.info
         report("outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out)
         return state, StateChangeReason.JUMPED
@@ -212,8 +221,9 @@ class SessionAcquirer:
         state = recover(payloads)[0] if payloads else JournalState()
         if payloads and _has_changed_owner(entry, state):
             state = JournalState(state.sequence_index, acked_position=end)
-        # Assume the worst of the lost records. Any may have held an application message, so requeue what is
-        # unacknowledged. Any may have been a reset, so skip one sequence index for each.
+        # The content of the lost records is unknown, so assume the worst. They may have held application messages, so
+        # make the reset requeue everything unacknowledged. Each may also have been a reset, so advance the sequence
+        # index by one for each lost record.
         state.last_application = state.next_out
         SessionJournal(state, end, self._epoch).reset(state.sequence_index + lost + 1)
         await self._mark_poss_resend(state)
@@ -242,7 +252,8 @@ class SessionAcquirer:
           republish them.
         - The previous owner sent ahead of the journal, and did not release the session.
         """
-        # The epoch is 0 while the sequencer is down, and it is then unknown whether records were lost.
+        # While the sequencer is down, `_epoch` is 0 and it is unknown whether records were lost. The journal then
+        # counts as complete only if its last record shows that the session was released.
         return 0 < self._epoch <= state.partition_epoch or (is_last and state.reason == StateChangeReason.YIELDED)
 
     async def release(self, owned: OwnedSession, resets: Resets) -> None:

@@ -23,7 +23,8 @@ _REJECTED_LOGONS = 100
 _REJECTED_LOGON_NS = 15 * 60 * SECOND_NS
 """How long a rejected Logon stays in the count of recent rejects.
 
-A successful Logon does not clear the count, because the engine may have got in only by skipping its queued orders.
+A later successful Logon does not clear the count. The member may have got in only by skipping sequence numbers. Some of
+its orders then never arrived, and the operator must still be alerted.
 """
 
 
@@ -97,7 +98,7 @@ class SessionContext:
 
     @property
     def journal_end(self) -> int:
-        """The end of the session's journal at the time when `numbers` were valid."""
+        """The end of the session's journal as this gateway last knew it. `numbers` is from the same moment."""
         return self.last_journal_end if self.owned is None else self.owned.store.writer.next
 
     @property
@@ -139,8 +140,8 @@ class SessionContext:
     ) -> None:
         """Count a batch of `count` published requests as in flight.
 
-        `last` is the last of them, and their answers arrive in the user stream of `participant`. In the intake, the
-        batch counts as `cost` plain orders.
+        `last` identifies the batch's last request. The answers will arrive in the user stream of `participant`. In the
+        intake, the batch counts as `cost` plain orders.
         """
         if self.intake is not None:
             self.in_flight += count
@@ -159,7 +160,7 @@ class SessionContext:
             self.connection.charge(REJECT_COST)
 
     def check_in_flight(self) -> None:
-        """Pause the input at the limit of unanswered requests, and resume once half are answered."""
+        """Pause the input if too many requests are in flight. Resume it once they are down to half of the limit."""
         connection, intake = self.connection, self.intake
         if connection is None or intake is None:
             return
@@ -169,7 +170,7 @@ class SessionContext:
             connection.resume_processing(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
-        """Send a Logout if the client is logged on, otherwise close its connection, if any."""
+        """Send a Logout if the client is logged on. If it is connected but not logged on, close its connection."""
         if self.owned is not None and self.owned.log_out(reason, end):
             return
         if self.connection is not None:

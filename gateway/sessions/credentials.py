@@ -36,7 +36,8 @@ _HASH = re.compile(
     r"\$argon2(?:id|i|d)(?:\$v=1[69])?\$(m=([0-9]{1,10}),t=([0-9]{1,10}),p=([0-9]{1,10}))"
     r"\$[A-Za-z0-9+/]{11,128}\$[A-Za-z0-9+/]{6,256}"
 )
-# Limits on the cost of a password hash. Anyone who knows a CompID can make a gateway verify that session's hash.
+# Limits on the argon2 parameters of a password hash. Anyone who knows a CompID can make a gateway verify that session's
+# hash, so an expensive hash would allow a denial of service.
 _MAX_MEMORY_KIB = 128 * 1024
 _MAX_PASSES = 10
 _MAX_LANES = 16
@@ -44,16 +45,17 @@ _MIN_LANE_KIB = 8
 _NICE = 10
 _Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
-"""Maximum concurrent password checks at each priority, at most one per session. Further Logons are queued."""
+"""The most password checks that run at once at each thread priority. Further Logons are queued."""
 PRIORITY_GUESSES = 30
 """The number of wrong passwords that a port hashes at normal priority in FAILED_LOGONS_S. The rest get low priority."""
 PRIORITY_GUESSES_PER_ADDRESS = 3
 SHORT_PASSWORD_BYTES = 24
 """The length below which a password counts as guessable. `ordinal init` generates passwords of exactly this length."""
 SHORT_PASSWORD_CHECKS_PER_S = 10
-"""The rate at which short passwords are checked for a known address that has reached the limit `failed_logons`.
+"""The most checks per second of short passwords from a known address, once it has reached the limit `failed_logons`.
 
-An address is known once it has sent the session's valid password.
+An address is *known* once it has sent the session's valid password. A known address is slowed down to this rate instead
+of being blocked.
 """
 _KNOWN_ADDRESSES = 64
 """The most addresses per session that are remembered as having sent the valid password."""
@@ -115,7 +117,10 @@ class _ValidPassword:
     password_hash: str
     digest: bytes
     addresses: dict[str | int, asyncio.Lock] = field(default_factory=dict)
-    """The addresses that have sent this password, oldest first. Each lock serializes an address's delayed checks."""
+    """The addresses that have sent this password, oldest first.
+
+    Each has a lock, so that an address that is being slowed down cannot wait out several delays in parallel.
+    """
 
 
 class HashingPool:
@@ -137,7 +142,11 @@ class HashingPool:
         """The number of hashes that are running or queued."""
 
     async def run(self, site: str | int, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
-        """Run `work` in a thread, and return its result. The charge to `site` is refunded if the result is True."""
+        """Run `work` in a thread, and return its result.
+
+        A run at normal priority is charged to the address `site`. The charge is refunded if the result is True, which
+        means that the password was valid.
+        """
         loop = asyncio.get_running_loop()
         self.pending += 1
         try:
@@ -146,7 +155,9 @@ class HashingPool:
                     self._charges, self._renewal_s = Counter(), loop.time() + FAILED_LOGONS_S
                 charges = self._charges
                 if charges[site] < PRIORITY_GUESSES_PER_ADDRESS and charges.total() < PRIORITY_GUESSES:
-                    charges[site] += 1  # in advance, because a guesser may disconnect before the result
+                    # Charge before hashing. A guesser could otherwise avoid the charge by disconnecting, which cancels
+                    # this task.
+                    charges[site] += 1
                     outcome = await loop.run_in_executor(self.executor, work, *arguments)
                     if outcome is True:
                         charges[site] -= 1
@@ -213,7 +224,8 @@ class Authenticator:
         if valid is not None and valid.password_hash == password_hash and site in valid.addresses:
             was_limited = self._is_limited(address, name)
             if was_limited and len(password) < SHORT_PASSWORD_BYTES:
-                # The delay precedes the comparison, or a guesser would learn the result without waiting for it.
+                # Wait before comparing, not only after a mismatch. Otherwise a guesser would take the lack of an
+                # immediate reply as a no, and would not have to wait.
                 queued()
                 async with valid.addresses[site]:
                     await asyncio.sleep(1 / SHORT_PASSWORD_CHECKS_PER_S)
@@ -279,7 +291,7 @@ class Passwords:
     def __init__(self, client: StreamClient) -> None:
         self._client = client
         self._known: dict[str, tuple[tuple[int, int], PasswordSet | None]] = {}
-        """By session: the epoch and end of its password stream when last read, and the last record."""
+        """A cache of each session's password stream: its (epoch, end) when it was last read, and its last record."""
 
     async def find_hash(self, entry: Session, operator_hash: str) -> str:
         """Return the session's current password hash: the member's own if it has set one, or else the operator's.
@@ -297,8 +309,9 @@ class Passwords:
         end = state.stream_ends.get(stream, 0)
         version = state.epoch, end
         known, changed = self._known.get(session, (None, None))
-        if known != version:  # cached, so that unauthenticated Logons cannot cause disk reads
-            changed = None  # the stream may have been lost with a disk
+        # Read the record only if the stream has changed, so that unauthenticated Logons cannot cause disk reads.
+        if known != version:
+            changed = None  # stays None if the stream is empty, as it may be after the loss of a disk
             async for payload in read_records(self._client, SESSION, stream, max(0, end - 1), end):
                 changed = decode_password(payload)
             self._known[session] = version, changed

@@ -13,8 +13,7 @@ class ConnectionEnd(Enum):
     """How a connection ended."""
 
     LOST = "lost"
-    """The socket failed, the peer timed out, or the gateway disconnected it as too slow or for sending too many orders.
-    """
+    """The socket failed, the peer timed out, or the gateway dropped it, for example for reading too slowly."""
     LOGOUT = "logout"
     """The member sent a Logout."""
     RESET = "reset"
@@ -34,15 +33,21 @@ class SessionHandler:
     reports: ReportSource | None = None
     """The source of messages rendered from user streams, or None if the application sends no such messages."""
     sends_order_reports = True
-    """Whether the application reports orders or trades. If so, the client's rejects are checked for lost reports."""
+    """Whether the application reports orders or trades.
+
+    If so, each reject from the client is classified, to see whether the client has missed a report.
+    """
     cancels_on_logout = False
-    """Whether even a Logout cancels the session's orders. If so, the Logout gets no extra time on a slow link."""
+    """Whether even a Logout cancels the session's orders.
+
+    If so, the Logout timeout is not extended for a client that reads slowly, because that would delay the cancel.
+    """
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""
 
     def on_input_delayed(self, since: MonotonicNs) -> None:
-        """Note that input has waited in the socket or behind a sequence gap since a given time."""
+        """Note that input has been waiting since `since`, either in the connection or for a MsgSeqNum gap to close."""
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         """Start serving the client. Also called after a sequence reset in mid-session."""

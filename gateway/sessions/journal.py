@@ -33,7 +33,10 @@ _MAX_RUNS_BYTES = 65_536
 _POSITION_BYTES = 9
 """Maximum encoded size of one stream position."""
 _MIN_UNACKED_RECORDS = 16
-"""The number of unacknowledged records above which those with nothing to resend are merged, to save memory."""
+"""The number of unacknowledged journal records above which new ones are merged, if they have nothing to resend.
+
+Merging saves memory.
+"""
 
 
 Resets = Mapping[str, int]
@@ -46,7 +49,10 @@ Resets = Mapping[str, int]
 SCHEDULE = "schedule"
 LOSS = "loss"
 LOSS_NOTICE = "loss notice"
-"""The key in `applied_resets` that tracks which data losses the client was told of in a News(B). It is not a reset."""
+"""The key under which `applied_resets` stores the last data loss that was announced to the client in a News(B).
+
+The announcement is not a reset. It only shares the dictionary.
+"""
 _IN_DOUBT = "delivery in doubt"
 """The key in `applied_resets` that stores the flag `is_delivery_in_doubt`.
 
@@ -99,7 +105,7 @@ class Receipts(NamedTuple):
     """What a session's client is known to have received, according to the journal."""
 
     is_used: bool
-    """Whether the session has ever been used. After a reset by the venue, it is true only if a report was ever sent."""
+    """Whether the session has ever sent a report, or has exchanged messages since its last reset by the venue."""
     acked_ends: dict[str, int]
     """By user stream: the end of the acknowledged reports."""
     application_state: bytes
@@ -107,7 +113,10 @@ class Receipts(NamedTuple):
 
 @dataclass(slots=True)
 class JournalState:
-    """The mutable form of SessionState, which documents the fields."""
+    """A session's journalled state in mutable form: its sequence numbers, read positions and resets.
+
+    The record SessionState has the same fields, and documents them.
+    """
 
     sequence_index: int = 0
     next_out: int = 1
@@ -128,9 +137,11 @@ class JournalState:
     announced_resets: dict[str, int] = field(default_factory=dict)
     old_logons_from: int = 0
     is_delivery_in_doubt: bool = False
-    """Whether the client may have counted a Logout or a Reject in place of a report (decision 28).
+    """Whether the client may have missed a report without noticing (decision 28).
 
-    If this is still set when the connection ends, the unacknowledged messages are requeued.
+    Some engines count a Logout or a Reject as the message that they expect next, whatever its MsgSeqNum. They then
+    never request the report that had that number. So if this flag is still set when the connection ends, the
+    unacknowledged messages are requeued.
     """
 
     @classmethod
@@ -159,7 +170,10 @@ class JournalState:
         )
 
     def to_record(self, reason: StateChangeReason, partition_epoch: int) -> SessionState:
-        """Return the state as a record. Encode it before the state changes, because they share dictionaries."""
+        """Return the state as a record.
+
+        The record shares this state's dictionaries, so encode the record before the state changes.
+        """
         return SessionState(
             reason=reason,
             partition_epoch=partition_epoch,
@@ -210,7 +224,9 @@ class JournalState:
             first = self.acked_position if earlier is None else min(self.acked_position, earlier.first)
             self.requeued_range = JournalRange(first, position)
             self.read.rewind(self.acked_read)
-        self.acked_position = position  # otherwise a second requeue would send each message twice
+        # Count the requeued journal records as dealt with. Otherwise a second requeue would include both them and their
+        # new copies, and send each message twice.
+        self.acked_position = position
         self.is_delivery_in_doubt = False
 
     def mark_resets_applied(self, resets: Resets) -> None:
@@ -220,7 +236,10 @@ class JournalState:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether nothing was received and nothing could be resent. The Logout for a failed Logon does not count."""
+        """Whether the session has received no message, and has sent none that could be resent.
+
+        A session is still fresh after it has sent the Logout that rejects a Logon.
+        """
         return not self.last_application and not self.settled_inbound_seq_num
 
     @property
@@ -246,7 +265,7 @@ class JournalState:
 def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool]:
     """Replay journal records, the first of which is a SessionState.
 
-    Return the resulting state, the last SessionState, and whether that is the final record.
+    Return the resulting state, the last SessionState record, and whether no other record follows that SessionState.
     """
     state, last_state, last = JournalState(), None, False
     for record in map(decode_journal_record, payloads):
@@ -262,9 +281,9 @@ def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool
 def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
     """Return the record that marks a journal as possibly incomplete, or an empty list if the session was released.
 
-    A move appends this to each journal that it copies from the local engine, where a power failure can lose a journal's
-    last records. Normally the next owner detects that risk because the epoch has increased. But a move does not
-    preserve epochs, so this record states the risk with NO_EPOCH.
+    On the local engine, a power failure can lose a journal's last records. Normally the next owner detects that risk
+    because the epoch has increased. A move to another log does not preserve epochs, however. So the move appends this
+    record, which has NO_EPOCH, to each journal that it copies from the local engine.
     """
     state, last_state, is_last = recover(tail)
     if is_last and last_state.reason == StateChangeReason.YIELDED:
@@ -286,9 +305,9 @@ class UnackedRecords:
         self.seq_nums = array("Q")
         self._positions = array("Q")
         self._ends: dict[str, tuple[array[int], array[int]]] = {}
-        """By user stream: two parallel arrays, with an entry for each record that has reports from that stream.
+        """By user stream: two parallel arrays, with an entry for each journal record that has reports from that stream.
 
-        The first has the record's last MsgSeqNum, and the second the stream position after its reports.
+        The first array has each record's last MsgSeqNum. The second has the stream position after the record's reports.
         """
 
     def append(self, seq_num: int, position: int, ends: Mapping[str, int]) -> None:
@@ -346,7 +365,10 @@ class SessionJournal:
         self.position = position
         self.partition_epoch = partition_epoch
         self.encode_application_state: Callable[[], bytes] | None = None
-        """Encodes the application's state for each state record, if the state changes too often to store each time."""
+        """A callback that encodes the application's state whenever a state record is written.
+
+        An application sets it if its state changes too often to be encoded after every change.
+        """
         self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
             self._unacked.append(state.next_out - 1, position, state.read.to_dict())
@@ -404,7 +426,8 @@ class SessionJournal:
                 continue
             else:
                 run, run_bytes = AdministrativeRun(1), 0
-            # Limit the record's size too, because thousands of orders may be rejected or canceled at once.
+            # Start a new record if the sending time differs or the record would be too large. Thousands of orders may
+            # be rejected or canceled with the same sending time.
             if runs and (sent.sending_time != sending_time or size + run_bytes > _MAX_RUNS_BYTES):
                 self._record_runs(payloads, sending_time, runs)
                 runs, size = [], 0
@@ -425,8 +448,9 @@ class SessionJournal:
         payloads.append(encode(record))
         self.position += 1
         ends = state.apply(record)
-        # If neither this record nor the previous one has anything to resend, track them as one. Market data writes such
-        # records all day. A few stay separate, so that an older acknowledgement still advances the state.
+        # To save memory, track this record and the previous one as a single entry if neither has anything to resend. A
+        # market data session writes such records all day. The oldest entries, and one in every STATE_EVERY, stay
+        # separate. An acknowledgement of only the older messages can then still advance `acked_seq_num`.
         if (
             len(unacked_seq_nums) > _MIN_UNACKED_RECORDS
             and state.last_application <= unacked_seq_nums[-2]

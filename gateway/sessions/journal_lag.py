@@ -37,7 +37,7 @@ def find_max_ahead(limits: GatewayLimits) -> int:
 
 
 def find_resume_bytes(limits: GatewayLimits) -> int:
-    """Return the size to which the output that waits for the journal must fall before input and reports resume."""
+    """Return the bytes of output waiting for the journal below which paused input and reports resume."""
     return max(1, limits.outbound_bytes // 2)
 
 

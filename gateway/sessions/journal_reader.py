@@ -24,7 +24,10 @@ from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.sessions.journal import JournalState, recover
 
 _RETRY_S = 0.02
-"""The wait before a read is retried, while records that a crash has lost are being republished or recovered."""
+"""The wait before an empty read is retried.
+
+A read is empty if a crash has lost the records, and they have not been republished or recovered yet.
+"""
 
 _ALL_REMAINING = 2**63
 
@@ -64,10 +67,12 @@ async def read_records(client: StreamClient, partition: str, stream: str, first:
 async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes], int]:
     """Return the records from which a session's state is recovered, and the number of unusable records after them.
 
-    The records are the journal's last readable SessionState, and those that follow it up to `end` or the first gap. All
-    records from that gap on are unusable. There is a gap only if the operator has accepted damage to the log.
+    The result starts at the journal's last readable SessionState. It continues up to `end`, or up to the first record
+    that is missing from the log. That record and all later ones are unusable. Records are missing only if the operator
+    has accepted damage to the log.
     """
-    # A session that was released ends with a state, so the last record is usually enough.
+    # Try the last record alone first. The journal of a released session ends with a SessionState, so that is usually
+    # enough.
     start, stop = end - 1, end
     while stop > 0:
         payloads: list[bytes] = []
@@ -112,7 +117,8 @@ async def read_runs_from(
     is_removed = False
     async for _, payload in read_retained(client, SESSION, session, position, end):
         if payload is None:
-            # Keep `state`. If it already has the wanted sequence index, the missing records contain no reset.
+            # Some journal records are missing, but `state` stays valid. The wanted sequence index is the session's
+            # latest. So if `state` already has that index, no reset can be among the missing records.
             is_removed = True
             continue
         record = decode_journal_record(payload)
@@ -136,8 +142,10 @@ async def read_runs_between(
 ) -> AsyncIterator[tuple[Run | MissingRun, int]]:
     """Yield the runs in journal records [first, end), regardless of sequence index.
 
-    Each run comes with the journal position at which to resume after it. That is the run's own record until the
-    record's last run. A range of missing records yields one MissingRun.
+    Each run comes with the journal position at which an interrupted caller should resume. For the last run of a record,
+    that is the next record's position. For any other run, it is the position of the run's own record.
+
+    A range of missing records yields one MissingRun.
     """
     async for position, payload in read_retained(client, SESSION, session, first, end):
         if payload is None:
@@ -185,7 +193,8 @@ async def find_first_retained(read: Callable[[int], Awaitable[object]], removed:
         except RecordsLostError as error:
             if position == removed:
                 return min(error.end, end)
-            search.answer(is_reached=True)  # a separate gap, which may have intact records before it
+            # This record is in a later lost range. Intact records may precede that range, so search below it.
+            search.answer(is_reached=True)
         except HistoryRemovedError:
             search.skip_removed()
     return search.found

@@ -16,7 +16,7 @@ from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
 
 _RECORD_MESSAGES = 500
-"""The most messages that a session that sends ahead collects before it journals them."""
+"""The most messages that a market data session sends before it journals them in one batch."""
 
 
 class MessageStore:
@@ -50,13 +50,19 @@ class MessageStore:
         self._progress = fix.progress
         self._stream_names = stream_names
         self._held: deque[tuple[int, bytes]] = deque()
-        """The held output. Each entry is (journal end that must be sequenced before sending, bytes to send)."""
+        """The output that waits for the journal, as (journal end, bytes).
+
+        The bytes may be sent once the journal is sequenced up to that end.
+        """
         self._released: asyncio.Event | None = None
-        """Exists only while a task waits in `wait_for_release`."""
+        """Set when some held output is released. It is None unless a task waits in `wait_for_release`."""
         self._is_state_due = False
         self._update_state: Callable[[], None] | None = None
         self._pending_out: deque[tuple[int, int]] = deque()
-        """The journal writes that may not be durable yet, each as (journal end, next outbound MsgSeqNum) after it."""
+        """The journal writes that may not be durable yet.
+
+        Each is (the journal's end after the write, the next outbound MsgSeqNum after the write).
+        """
         self._durable_out = fix.next_out
         self._pending_in: deque[tuple[int, int, ExclusivePublication, int]] = deque()
         """The published batches of inbound messages that may not be durable yet.
@@ -83,13 +89,15 @@ class MessageStore:
 
     def _is_record_due(self) -> bool:
         """Return whether a session that sends ahead should journal its messages now."""
-        # Journal the inbound MsgSeqNum as soon as it changes. Otherwise, after a failover, the next owner would request
-        # a resend, and the client would subscribe twice.
+        # Journal the inbound MsgSeqNum as soon as it changes. Otherwise, after a failover, the next owner would ask for
+        # messages that were already processed. The client would then resend its subscription requests, and subscribe
+        # twice.
         state = self.journal.state
         has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
         if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:
             return True
-        # Journal by half of `max_ahead` at the latest, so that the record is durable before output has to wait for it.
+        # Output stops once `max_ahead` MsgSeqNums are not durable. So journal at half that number at the latest, which
+        # gives the record time to become durable first.
         return len(self._progress.sent) >= min(_RECORD_MESSAGES, self.max_ahead // 2)
 
     def pop_sendable(self) -> bytes:
@@ -117,7 +125,8 @@ class MessageStore:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""
         fix, progress, journal = self._fix, self._progress, self.journal
         if journal.state.old_logons_from and journal.state.old_logons_from != fix.numbers.old_logons_from:
-            # A venue-side reset was announced or confirmed. The next owner must know, even if no input is durable.
+            # `old_logons_from` has changed, because the client has been told of a reset by the venue or has confirmed
+            # it. The next owner needs that to judge the client's next Logon, so journal the state.
             self._is_state_due = True
         if not progress.sent and not self._is_state_due:
             return

@@ -14,12 +14,12 @@ MessageKey = tuple[int, int]
 class LatencyTracker:
     """Times the orders of one connection.
 
-    All orders of one socket read have the same receive time, so the tracker keeps one entry per read, not per order. It
-    relies on a symbol partition answering a session's requests in order. An order that waits for credit is the
-    exception: if an order of a later read is answered first, the waiting order is not timed.
+    All orders of one socket read have the same receive time, so the tracker keeps one entry per read, not per order.
+    This works because a symbol partition answers a session's requests in order. The exception is an order that waits
+    for credit. If an order of a later read is answered first, the waiting order is not timed.
 
-    Only the last `max_reads` reads are kept for each partition. Pass `in_flight_orders`, which is enough for all reads
-    that can be unanswered.
+    Only the last `max_reads` reads are kept for each partition. Pass the limit `in_flight_orders` for it, because no
+    more reads than that can be unanswered.
     """
 
     def __init__(self, histogram: Histogram, max_reads: int) -> None:
@@ -47,7 +47,8 @@ class LatencyTracker:
         if not reads:
             return
         orders = sorted(orders)
-        start = bisect_left(orders, reads[0][0])  # skips the orders of an earlier connection
+        # Skip the orders that precede the oldest tracked read, such as those of an earlier connection.
+        start = bisect_left(orders, reads[0][0])
         while len(reads) > 1 and reads[1][0] <= orders[-1]:
             _, received = reads.popleft()
             end = bisect_left(orders, reads[0][0], start)

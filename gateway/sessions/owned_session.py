@@ -61,21 +61,22 @@ from gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
 from gateway.transport.held_input import PauseReason
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
-"""The most output of a replay that may wait for the journal.
+"""The most bytes of a resend or backlog that may wait for their journal records.
 
-Without this window, the replay would wait for a round trip to the sequencer after each batch.
+This lets a replay send several batches ahead. Otherwise it would wait for a round trip to the sequencer after each one.
 """
 UNREAD_OUTPUT_S = 30
-"""How long a client may read none of its waiting output before it is disconnected.
+"""How long a client may leave all its waiting output unread before it is disconnected.
 
-If _UNREAD_HEARTBEATS heartbeat intervals are longer, they apply instead.
+The timeout is the longer of this and _UNREAD_HEARTBEATS heartbeat intervals.
 """
 _UNREAD_HEARTBEATS = 3
 LONGEST_QUEUE_S = 180
-"""A time limit with two uses.
+"""The longest time for which a client may keep writing a queue of requests. It is used in two checks:
 
-- A client is logged out if its requests have waited this long, and so many wait that its socket is not read.
-- A client that reads no output, but still writes requests, gets at least this long before it is disconnected.
+- If the gateway has stopped reading the socket because so many requests wait, and they have waited this long, the
+  client is logged out.
+- If a client reads no output but still writes requests, it gets at least this long before it is disconnected.
 """
 RESET_LOGOUT_S = 10
 """How long a client has to answer the Logout for a sequence reset, if it has unacknowledged messages.
@@ -103,7 +104,10 @@ class OwnedSession:
         self.active = False
         """True from the reply to the Logon until the connection closes."""
         self.live = False
-        """Whether new reports are sent at once. A resend, a backlog, a slow client or a lagging journal clears it."""
+        """Whether new reports are sent at once.
+
+        It is False during a resend or a backlog, and while the client reads too slowly or the journal lags.
+        """
         self.reset_due_at: MonotonicNs | None = None
         """When a sequence reset was first found to be due."""
         self.has_received_logout = False
@@ -132,9 +136,10 @@ class OwnedSession:
         self._writing_at = MonotonicNs(0)
         """When the client was last known to be writing requests."""
         self._timed_early_request_at: DeadlineNs = 0
-        """The deadline for requesting an acknowledgement, as it was when the timer was last set.
+        """A copy of `acks.early_request_at`, taken when the timer was last set.
 
-        `flush` compares it with the current deadline, to see whether the timer must be set again.
+        That is the deadline for asking the client to acknowledge its reports. If it differs from this copy, `flush`
+        sets the timer again.
         """
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._changes_not_durable = 0
@@ -144,7 +149,7 @@ class OwnedSession:
         """
         self._end: ConnectionEnd | None = None
         self._pending_close_reason: str | None = None
-        """Set once the connection must close after its last output."""
+        """The reason for which the connection will close after its last output, or None if no close is pending."""
 
     @property
     def fencing_token(self) -> int:
@@ -152,7 +157,7 @@ class OwnedSession:
         return self.store.writer.fencing_token
 
     def watch_ownership(self, on_lost: Callable[[], None]) -> None:
-        """Call `on_lost` if another gateway takes the session over. If one asks for it, `probe` the client."""
+        """Call `on_lost` if another gateway takes the session over. If a gateway only asks for it, probe the client."""
         self.store.writer.on_lost = on_lost
         self.store.writer.on_wanted = self.probe
 
@@ -184,9 +189,9 @@ class OwnedSession:
     def _journal_doubt(self) -> bool:
         """Journal `is_delivery_in_doubt` if it has changed, and return True if it has just been set.
 
-        Delivery is in doubt if the client may count a Logout or a Reject in place of a report (decision 28). After a
-        result of True, output must wait until the record is durable. The reports are then repeated even if this gateway
-        fails.
+        Delivery is in doubt if the client's engine may count a Logout or a Reject as the next expected message, and so
+        skip a report (decision 28). If the result is True, the caller must hold the output until the record is durable.
+        The next owner then knows to repeat the reports, even if this gateway fails.
         """
         self.store.record_sent()
         is_in_doubt = self.fix.is_delivery_in_doubt
@@ -209,9 +214,9 @@ class OwnedSession:
         self.connection.handler = self
         self.store.writer.on_appended = self._write_journalled
         self._handle_events(logon_events, now)
-        # Now process the messages that arrived behind the Logon. Passing them to the FIX session earlier would have
-        # advanced its inbound sequence number, so the journal could have saved them as received before they were
-        # published.
+        # Process the messages that arrived behind the Logon. They had to wait until now, because the FIX session
+        # advances its inbound MsgSeqNum as soon as it parses a message. The journal could then have saved that number
+        # before the requests were published, and a failover would have lost them.
         self.on_data(b"", now)
 
     # --- ending
@@ -260,21 +265,22 @@ class OwnedSession:
         has_dropped_input = self.connection.held_input.was_dropped
         if self._end is ConnectionEnd.RESET and has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
-            # The dropped messages may be cancels, and cannot be resent after the reset. So let cancel on disconnect
-            # run.
+            # The dropped messages may be cancels, and the client cannot resend them after the reset. Treat the
+            # connection as LOST, so that cancel on disconnect applies.
             self._end = ConnectionEnd.LOST
         self.handler.on_logout(self._end or ConnectionEnd.LOST)
 
     def close(self) -> None:
         """Give up ownership of a stopped session."""
-        self.handler = SessionHandler()  # the handler refers back to this object, and the garbage collector is disabled
+        # Drop the handler. It refers back to this object, and no garbage collector runs to free that cycle.
+        self.handler = SessionHandler()
         self.store.close()
 
     # --- state that survives a failover
 
     @property
     def application_state(self) -> bytes:
-        """The application's own state. Every later state record includes it; `request_state` writes one."""
+        """The application's own state, which is part of every state record. `request_state` has one written."""
         return self.journal.state.application_state
 
     @application_state.setter
@@ -390,8 +396,12 @@ class OwnedSession:
         self.flush()
 
     def _journal_ack(self, now: Instant) -> None:
-        """Journal the client's acknowledgement at once if it covers reports. The next owner and UnreadMeter need it."""
-        # Charge for frequent acknowledgements. With LastMsgSeqNumProcessed(369), every message can be one.
+        """Journal the client's acknowledgement at once if it covers reports.
+
+        The next owner needs it to decide what to requeue, and UnreadMeter to tell which reports are unread.
+        """
+        # Each acknowledgement can cost a journal record, so charge the allowance if it comes within a second of the
+        # previous one. With LastMsgSeqNumProcessed(369), a client can acknowledge in every message.
         if now.monotonic - self._acked_at < SECOND_NS:
             self.connection.charge(REJECT_COST)
         state, previous = self.journal.state, self._acked_seq_num
@@ -404,8 +414,8 @@ class OwnedSession:
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
         if self.connection.has_peer_worked is not None and self.connection.has_peer_worked():
-            # The peer is a monitor that is using the CPU, so count it as alive. If it is stuck in a loop, the
-            # supervisor ends it.
+            # The peer is a local monitor, and it is using the CPU. It is busy and not dead, so restart its heartbeat
+            # timeout. If it is stuck in a loop, the supervisor ends it.
             self.fix.on_input_held(now.monotonic, now)
         else:
             self._watch_output(now)
@@ -419,8 +429,8 @@ class OwnedSession:
         """Extend the Logout timeout for a client that is still reading, and disconnect one that has stopped reading."""
         fix, connection = self.fix, self.connection
         if not fix.established:
-            # Only an orderly Logout gets more time. Any other is meant to stop the client, which must not be able to
-            # delay that by reading slowly.
+            # Extend the timeout only if the client asked for the Logout, or it is for a sequence reset. Any other
+            # Logout is meant to stop the client, which must not be able to delay that by reading slowly.
             is_orderly = self._end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
             if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
@@ -439,7 +449,8 @@ class OwnedSession:
         limit_s = max(UNREAD_OUTPUT_S, _UNREAD_HEARTBEATS * self.fix.heart_bt_int)
         if now - self._writing_at < limit_s * SECOND_NS:
             limit_s = max(limit_s, LONGEST_QUEUE_S)
-        # An acknowledgement counts as progress too. The socket shows progress only in large steps, and so may lag.
+        # An acknowledgement also shows that the client is reading. The socket alone could miss a slow reader, because
+        # TCP frees its send buffer only in large steps.
         progress_at = max(self.connection.find_output_progress(now), self._acked_at)
         if now - progress_at >= limit_s * SECOND_NS:
             self.fix.close(GatewayRejectReason.OUTPUT_UNREAD.format(limit_s))
@@ -451,7 +462,7 @@ class OwnedSession:
 
     @property
     def is_input_delayed(self) -> bool:
-        """Whether input waits behind a sequence gap, or is held by the connection."""
+        """Whether input waits for a MsgSeqNum gap to be filled, or in the connection's `held_input`."""
         return self.fix.has_inbound_gap or self.connection.held_input.since is not None
 
     def _handle_events(self, events: list[Event], now: Instant) -> None:
@@ -510,7 +521,7 @@ class OwnedSession:
                     self.requeue_unacked()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
-                self.connection.charge(REJECT_COST)  # for the log line
+                self.connection.charge(REJECT_COST)  # charged so that a client cannot flood the log
                 self._count(ClientEvent.SEQUENCE_RESET)
                 log.warning(
                     "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
@@ -538,9 +549,11 @@ class OwnedSession:
     async def _reset_in_session(self) -> None:
         """Answer a Logon that resets the sequence numbers in mid-session.
 
-        The earlier requests must first be durable in every partition. Recovery after a failover ignores requests from
-        before a reset, so it would not complete a mass cancel that had reached only some partitions (architecture,
-        sessions). As for any Logon, the reply is sent only once the journal is durable.
+        This first waits until the earlier requests are durable in every partition. Otherwise a failover could leave a
+        mass cancel in only some of its partitions. The next owner would not complete it, because recovery ignores
+        requests from before a reset (architecture, sessions).
+
+        As for any Logon, the reply is sent only once the journal is durable.
         """
         await self.handler.wait_until_durable()
         self._changes_not_durable += 1
@@ -570,8 +583,8 @@ class OwnedSession:
     def flush(self, has_only_reports: bool = False) -> None:
         """Journal the session's output and send it once those records are sequenced. This may close the connection.
 
-        Pass `has_only_reports` if the session has only sent reports since the last flush. That seldom brings a deadline
-        forward, so the timer is then usually left alone.
+        Pass `has_only_reports` if the session has sent nothing but reports since the last flush. Reports seldom make a
+        deadline earlier, so this method can then usually skip setting the timer.
         """
         if not self.active:
             return
@@ -622,8 +635,8 @@ class OwnedSession:
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
-        # If another gateway has taken the journal, the writer discards new records. Their output would look journalled,
-        # but must not be sent.
+        # Send nothing while a reset or a requeue is not durable, or after another gateway has taken the journal. In the
+        # second case the writer discards new records, so output would look journalled although it is not.
         if self._changes_not_durable or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
@@ -638,7 +651,10 @@ class OwnedSession:
 
     @property
     def room_bytes(self) -> int:
-        """The bytes of new output that the session can take now: 0 for a slow client, a lagging journal or a resend."""
+        """How many more bytes of output the session can take now.
+
+        It is 0 if the client reads too slowly, the journal lags or a resend is in progress.
+        """
         fix = self.fix
         if not fix.established or fix.resending or not self.connection.writable.is_set() or self._is_journal_lagging():
             return 0
@@ -690,7 +706,8 @@ class OwnedSession:
 
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""
-        # Use the smaller window if the client is the bottleneck. A larger one would only lengthen the socket's queue.
+        # Limit the output that waits for the journal. Use the smaller limit if the socket already has output waiting.
+        # The client is then the bottleneck, and more output would only queue up in the socket.
         window_bytes = SEND_WINDOW_BYTES if self.connection.has_waiting_output else _JOURNAL_WINDOW_BYTES
         while self.store.held_bytes >= min(window_bytes, find_resume_bytes(self._limits)):
             await self.store.wait_for_release()
@@ -710,7 +727,8 @@ def _log_reject(session: str, rejected: MessageRejected) -> None:
         SessionRejectReason.COMP_ID_PROBLEM.reason: Tag.TARGET_COMP_ID if is_sender_valid else Tag.SENDER_COMP_ID,
         SessionRejectReason.SENDING_TIME_ACCURACY.reason: Tag.SENDING_TIME,
         SessionRejectReason.INVALID_MSG_TYPE.reason: Tag.MSG_TYPE,
-        SessionRejectReason.VALUE_INCORRECT.reason: Tag.NEW_SEQ_NO,  # only a SequenceReset's reject has no tag
+        # A VALUE_INCORRECT reject lacks RefTagID only if it is for a SequenceReset's NewSeqNo(36).
+        SessionRejectReason.VALUE_INCORRECT.reason: Tag.NEW_SEQ_NO,
     }
     tag = rejected.tag or implied_tags.get(rejected.reason, b"")
     log.warning(

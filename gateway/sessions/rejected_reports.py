@@ -55,7 +55,10 @@ class RejectClassifier:
         self._heartbeats: deque[_MessageId] = deque(maxlen=_REMEMBERED_HEARTBEATS)
         self._lookups: deque[_MessageId] = deque()
         self.task: asyncio.Task[None] | None = None
-        """The task that does the queued journal lookups, if any. If it is canceled, the rest count as reports."""
+        """The task that does the queued journal lookups, if any.
+
+        If it is canceled, each News that is still queued counts as a rejected report.
+        """
 
     @property
     def is_busy(self) -> bool:
@@ -67,7 +70,7 @@ class RejectClassifier:
         self._heartbeats.append(_MessageId(self._fix.sequence_index, self._fix.next_out - 1))
 
     def classify(self, reject: Fields, count_report: Callable[[], None]) -> None:
-        """Call `count_report` if the rejected message was a report. For a News, that happens later."""
+        """Call `count_report` if the rejected message was a report. For a News, the call follows a journal lookup."""
         message = _MessageId(self._fix.sequence_index, parse_seq_num(reject, Tag.REF_SEQ_NUM))
         msg_type = reject.get(Tag.REF_MSG_TYPE)  # optional in a Reject(3)
         if msg_type in _REPORT_TYPES:
@@ -78,7 +81,9 @@ class RejectClassifier:
             count_report()
         else:
             self._lookups.append(message)
-            if not self.is_busy:  # not `connection.run`: the connection may close right after the reject
+            # Use `spawn` instead of `connection.run`, so that the lookup continues if the client disconnects right
+            # after its reject.
+            if not self.is_busy:
                 self.task = spawn(self._run(count_report), log_failure)
 
     async def _run(self, count_report: Callable[[], None]) -> None:

@@ -43,7 +43,7 @@ _NOT_REQUEUED = NOT_RESENT_AFTER_RESET | {REJECT, BUSINESS_MESSAGE_REJECT}
 They include rejects, because a reject's RefSeqNum(45) would identify a different message after the reset.
 """
 _RECORDS_PER_BATCH = 100
-"""Records replayed for one session between two checks of its socket and of the pacer."""
+"""The most records that a session replays at once, before it checks its socket and the pacer again."""
 
 
 class ReportSource(Protocol):
@@ -55,7 +55,8 @@ class ReportSource(Protocol):
     def has_requeued(self) -> bool:
         """Return whether any requeued reports are still unsent.
 
-        They must go out before the requeued stored messages, which may summarize them, as a mass cancel report does.
+        The reports must be sent before the requeued stored messages. A stored message, such as a mass cancel report,
+        may summarize them.
         """
 
     async def send_backlog(self) -> bool:
@@ -103,8 +104,9 @@ def _is_requeued(run: StoredRun) -> bool:
 class _RemovedMessages:
     """A range of messages that cannot be resent, because retention has removed their records. One News replaces them.
 
-    The range starts at MsgSeqNum `begin`, which was first sent at `sending_time`. Pass `end` if the journal records
-    themselves are missing up to that MsgSeqNum. If only the reports are missing, call `add` for each.
+    The range starts at MsgSeqNum `begin`, which was first sent at `sending_time`. If the journal records are missing,
+    pass the range's last MsgSeqNum as `end`. If only the records in the user streams are missing, call `add` for each
+    message instead.
     """
 
     def __init__(self, begin: int, sending_time: UtcNs, end: int = 0) -> None:
@@ -253,12 +255,13 @@ class Replayer:
                 state.requeued_range = requeued = JournalRange(following, requeued.end)
                 await self._finish_batch()
                 await self._owned.drained()
-                # Serve resends first: until its gap is filled, the client only queues new messages.
+                # Serve any resend request before continuing. A client that waits for a resend does not process new
+                # messages, but only queues them.
                 while (request := fix.next_resend()) is not None:
                     await self._resend(request)
         if state.requeued_range == requeued:
             state.requeued_range = None
             self._owned.flush()  # journal the messages before the state record
             if fix.established:
-                # Without this record, the next owner would send them again.
+                # Journal that nothing is requeued any more. Otherwise the next owner would send the messages again.
                 self._store.write_state(StateChangeReason.UPDATED)

@@ -37,8 +37,8 @@ class ResetSchedule(NamedTuple):
         When daylight saving time skips the scheduled time, the reset is later by the size of the jump: 02:30 becomes
         03:30. When the scheduled time occurs twice, the first occurrence counts (PEP 495).
         """
-        # Search a week and a day in each direction. The extra day is for clocks that are set back across midnight,
-        # after which the last reset can have tomorrow's date.
+        # List the scheduled times within eight days of today. A weekly schedule needs seven. The eighth is for time
+        # zones that set their clocks back across midnight, so that a past reset can have tomorrow's date.
         today = datetime.fromtimestamp(now, self.zone).date()
         days = (today + timedelta(distance) for distance in range(-_A_WEEK - 1, _A_WEEK + 2))
         chosen = (day for day in days if self.weekday in (None, day.weekday()))

@@ -85,7 +85,9 @@ class _TlsSocket(MeteredSocket):
         self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
 
     def on_closed(self) -> None:
-        if self._connection.transport is None:  # closed before it got a transport, so nothing else will notify it
+        # If the socket closed before the FixConnection was given a transport, no transport will report the loss to the
+        # connection. Report it here.
+        if self._connection.transport is None:
             self._connection.connection_lost(None)
 
 
@@ -113,8 +115,9 @@ class TlsHandshake(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         try:
             if self._owner.admit(self._connection, transport):
-                # Duplicate the socket instead of using start_tls. Only a task can call start_tls, and uvloop may read
-                # the ClientHello from this transport before that task runs.
+                # Give a duplicate of the socket to the TLS transport, and abort the plain transport below. `start_tls`
+                # would not work: it must be called from a task, and uvloop may read the ClientHello from the plain
+                # transport before that task runs.
                 accepted, connection = transport.get_extra_info("socket").dup(), self._connection
                 connection.tls_socket = _TlsSocket(accepted, self._lane, self._context, connection, self._rejected)
                 connection.tls_socket.open()
@@ -129,7 +132,7 @@ class TlsHandshake(asyncio.Protocol):
 
 
 _BACKLOG = 1_024
-"""The listen backlog. All members connect at once when a venue opens."""
+"""The size of the listen backlog. It is large because all members connect at once when a venue opens."""
 
 
 class Acceptor:
@@ -221,11 +224,11 @@ class Acceptor:
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead.
 
-        If the connection exceeds a limit, one unauthenticated connection is evicted to make room. That is the new
-        connection itself only if all the others have authenticated.
+        If the connection exceeds a limit, one unauthenticated connection is evicted to make room. The new connection is
+        itself evicted only if all the others have authenticated.
         """
         peer = transport.get_extra_info("peername")
-        connection.address = peer[0] if peer else ""  # the peer has already disconnected
+        connection.address = peer[0] if peer else ""  # `peer` is None if the peer has already disconnected
         if peer:
             host, port = peer[:2]
             connection.peer = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -275,7 +278,8 @@ class Acceptor:
     def _evict(self, connection: FixConnection, reason: GatewayRejectReason, *values: object) -> None:
         self._rejected.add(None, reason.format(*values, detail=connection.address), connection.peer)
         connection.abort()
-        # Unregister it now. Further connections may be accepted before the transport reports the close.
+        # Unregister the connection now, because the transport reports the close only later. Until then, it would still
+        # count against the limits when further connections are admitted.
         self.disconnected(connection)
 
     def _is_too_fast(self, address: str) -> bool:

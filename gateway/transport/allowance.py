@@ -16,7 +16,7 @@ BYTES_PER_MESSAGE = 256
 """The input size that is charged as one message. A longer message counts as several."""
 
 _BURST_NS = SECOND_NS // 10
-"""The largest burst, as the time in which the allowance permits that many messages.
+"""The size of the largest burst, as a time. At 1,000 messages per second, 0.1 s permits a burst of 100.
 
 It is small, because other participants' orders queue behind a burst.
 """
@@ -39,8 +39,8 @@ _MIN_SLICE_BYTES = 1_024
 class Allowance:
     """A leaky bucket that allows `messages` per `period_ns`.
 
-    The messages of `burst_ns` may come at once: at 1,000 per second, a `burst_ns` of 0.1 s permits a burst of 100. The
-    order throttle uses this class too.
+    `burst_ns` sets how many messages may come at once: at 1,000 per second, a `burst_ns` of 0.1 s permits a burst of
+    100. The order throttle uses this class too.
     """
 
     def __init__(self, messages: int, period_ns: int = SECOND_NS, burst_ns: int = _BURST_NS) -> None:
@@ -52,15 +52,16 @@ class Allowance:
 
     def charge(self, messages: int, now: MonotonicNs) -> None:
         """Use up the allowance for a number of messages."""
-        # This runs for every read, and a comparison costs a fraction of min() or max().
+        # Use comparisons instead of min() and max(). They are several times faster, and this runs for every read.
         debt_ns = self._empty_at - now if self._empty_at > now else 0
         debt_ns += messages * self._period_ns // self._messages
         self._empty_at = now + (debt_ns if debt_ns < self._max_debt_ns else self._max_debt_ns)
 
     def charge_input(self, data: bytes, now: MonotonicNs) -> None:
-        """Charge for received bytes: one message per CheckSum(10) field, or per BYTES_PER_MESSAGE if that is more.
+        """Charge for received bytes, without parsing them.
 
-        Every call costs at least one message.
+        Messages are counted by their CheckSum(10) fields. The charge is at least one message, and at least one for
+        every BYTES_PER_MESSAGE bytes.
         """
         ends, by_size = data.count(b"\x0110=") or 1, len(data) // BYTES_PER_MESSAGE
         self.charge(ends if ends > by_size else by_size, now)

@@ -21,7 +21,8 @@ def site_of(address: str) -> str | int:
 
     For IPv4 it is the address itself. For IPv6 it is the /64 prefix, because one host can use a whole /64.
     """
-    if ":" not in address:  # this runs for every HTTP request, and parsing IPv4 as IPv6 fails slowly
+    # Return early for IPv4. Letting IPv6Address raise is slow, and this runs for every HTTP request.
+    if ":" not in address:
         return address
     try:
         peer = IPv6Address(address)

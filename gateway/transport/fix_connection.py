@@ -58,7 +58,10 @@ SEND_WINDOW_BYTES = 65_536
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _ANONYMOUS_READ_COST = 400
-"""The charge, in messages, for each socket read before the Logon. A real client needs only one or two reads."""
+"""The charge, in messages, for each socket read before the Logon.
+
+It is high, to slow down a peer that trickles in data. A real client sends its Logon in one or two reads.
+"""
 log = logger()
 _Callback = Callable[[], None]
 
@@ -67,7 +70,7 @@ class ConnectionPhase(IntEnum):
     """How far a connection has come. It may skip a phase, but never returns to an earlier one."""
 
     OPENING = auto()
-    """There is no transport yet. On a TLS port, this lasts until the socket's first turn."""
+    """There is no transport yet. On a TLS port, the transport is created in the socket's first turn."""
     OPEN = auto()
     """Bytes pass both ways. A TLS handshake and the Logon are part of this phase."""
     FINISHING_INPUT = auto()
@@ -158,7 +161,7 @@ class FixConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._session_name: str | None = None
         self._allowance = Allowance(limits.messages_per_s)
-        """The participant's allowance or, until the connection is authenticated, its own."""
+        """The rate limit on input. The connection has its own until it authenticates, and then the participant's."""
         self._intake: Intake | None = None
         self._share: Share | None = None
         self._is_continuing = False
@@ -188,7 +191,10 @@ class FixConnection(asyncio.Protocol):
             self.tls_socket.stop_metering()
 
     def _advance_to(self, phase: ConnectionPhase) -> None:
-        """Enter a phase, but never go back to an earlier one. A transport can still report events in CLOSING."""
+        """Enter a phase, unless the connection is already in a later one.
+
+        The check is needed because a transport can still report events while the connection is CLOSING.
+        """
         self._phase = max(self._phase, phase)
 
     # --- socket I/O
@@ -209,7 +215,8 @@ class FixConnection(asyncio.Protocol):
         if self._session_name is None:
             self.charge(_ANONYMOUS_READ_COST)
             if is_closing and self._allowance.is_overdrawn(instant().monotonic):
-                self.pause_processing(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
+                # Stop reading from this flooding peer. The pause lasts until the linger timer aborts the connection.
+                self.pause_processing(PauseReason.ALLOWANCE)
         if is_closing:
             return
         now, held = instant(), self.held_input
@@ -244,7 +251,8 @@ class FixConnection(asyncio.Protocol):
             self._report_eof()
         if self._phase is ConnectionPhase.CLOSING:
             return False
-        return self.transport is not None and self.transport.can_write_eof()  # False for TLS, which cannot half-close
+        # True keeps the transport open for the remaining output. TLS cannot half-close, so it gets False.
+        return self.transport is not None and self.transport.can_write_eof()
 
     @property
     def has_input_ended(self) -> bool:
@@ -270,7 +278,8 @@ class FixConnection(asyncio.Protocol):
 
     def _report_eof(self) -> None:
         """Tell the handler that the input has ended. Enter FINISHING_OUTPUT if it still has output, or else CLOSING."""
-        # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
+        # A closing transport stays open until its output is sent, which never happens if the peer does not read. Start
+        # the linger timer, which aborts the transport in that case.
         self._start_linger_timer()
         try:
             has_output = self.transport is not None and self.handler is not None and self.handler.on_eof()
@@ -327,7 +336,7 @@ class FixConnection(asyncio.Protocol):
 
     def failed(self, error: BaseException) -> None:
         """Log an internal error and abort this connection only."""
-        # Do not log the repr: it may contain a whole message, including a Logon's password.
+        # Do not log the exception's repr. It may contain a whole message, including a Logon's password.
         log.error(
             "connection aborted after an internal error",
             session=self._session_name,
@@ -374,12 +383,13 @@ class FixConnection(asyncio.Protocol):
     def find_last_sign_of_life(self, now: MonotonicNs) -> MonotonicNs:
         """Return when the peer last showed that it is alive. Use this while its input is not being processed.
 
-        Normally that is when input last arrived. If the gateway is not reading the socket, it is `now`, because the
-        peer is not to blame for the silence.
+        Normally the result is the time at which input last arrived. If the gateway is not reading the socket, the
+        result is `now`, because the peer is not to blame for the silence.
 
-        But a socket can keep delivering the queued data of a peer that has died. So if our output has been stuck for
-        longer, the result is the time at which it got stuck. This does not apply while the peer's host still answers
-        TCP packets, because some engines read nothing until they have written their whole queue.
+        Input is not always proof of life, though: a socket can keep delivering the queued data of a peer that has died.
+        So if the peer stopped reading our output at an earlier time, that time is returned instead. The exception is a
+        peer whose host still answers TCP packets. Its engine may be one that reads nothing until it has written its
+        whole queue.
         """
         if self.transport is None:
             return self.arrived_at
@@ -398,13 +408,14 @@ class FixConnection(asyncio.Protocol):
         return self.is_socket_paused and not self.held_input.is_paused_by_unread_output
 
     def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
-        """Return `now` if the peer is taking its output or none is waiting. Otherwise return when it got stuck."""
+        """Return when the peer last accepted output. The result is `now` if it is reading, or if nothing is waiting."""
         return self._output.observe(self._count_unsent(), now)
 
     def poll_output(self, now: MonotonicNs) -> bool:
-        """Return whether output is flowing to the peer.
+        """Return whether the peer is working through a queue of output.
 
-        That is so if bytes are waiting now or were at the previous check, and the output is not stuck.
+        Two conditions must hold: bytes are waiting now or were at the previous check, and the peer has not stopped
+        taking them.
         """
         had_unsent = self._output.unsent > 0
         return self.find_output_progress(now) == now and (had_unsent or self._output.unsent > 0)
@@ -524,7 +535,8 @@ class FixConnection(asyncio.Protocol):
         if must_pause:
             self.transport.pause_reading()
         else:
-            self.arrived_at = instant().monotonic  # the peer's silence counts from here
+            # Count the peer's silence from now, because nothing could arrive while the socket was paused.
+            self.arrived_at = instant().monotonic
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
@@ -575,8 +587,8 @@ class FixConnection(asyncio.Protocol):
             return
         now = instant()
         if now.monotonic - self._timer_due > _SUSPENDED_AFTER_NS:
-            # The timer is very late, so the gateway itself was suspended. Read any waiting input before timing out the
-            # peer.
+            # The timer is very late, so the gateway itself was suspended, and the peer's messages may be waiting in the
+            # socket. Postpone the timer briefly, so that they are read before the peer is timed out.
             self.set_timer(now.monotonic + _READ_FIRST_NS)
             return
         try:

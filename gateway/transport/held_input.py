@@ -15,7 +15,10 @@ from enum import IntEnum, auto
 from exchange.runtime.times import Instant, MonotonicNs
 
 READ_AHEAD_BYTES = 262_144
-"""The amount of held input at which a connection stops reading its socket. The last read can add as much again."""
+"""The bytes of held input at which a connection stops reading its socket.
+
+One read can be as large as this, so a connection may hold up to twice as much.
+"""
 
 
 class PauseReason(IntEnum):  # hashes faster than a plain Enum, and a saturated session pauses often
@@ -74,12 +77,12 @@ class HeldInput:
             self.since = None
 
     def start_waiting(self, now: MonotonicNs) -> None:
-        """Note that input is left over. Input that is processed as soon as it arrives does not count as waiting."""
+        """Start the waiting time, because some input could not be processed at once. An earlier start is kept."""
         if self.since is None:
             self.since = now
 
     def drop(self) -> None:
-        """Discard the input. At the next Logon the gateway requests a resend of it, unless the session is reset."""
+        """Discard the input. The client is asked to resend it after its next Logon, unless the session is reset."""
         if self.data:
             self.was_dropped = True
         self.data.clear()

@@ -24,7 +24,7 @@ from gateway.transport.fix_connection import FixConnection
 from gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 
 HOP_INSTANCE = "hop"
-"""The last part of the subject on which a gateway receives each `Hello`.
+"""The last part of the NATS subject on which a gateway receives each `Hello`.
 
 The subject is built with `Subjects.owner`, because the NATS server configs of release 1.0 already permit subjects of
 that form.
@@ -136,7 +136,8 @@ class _SocketGreeting(asyncio.Protocol):
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        # `data` is exactly one Hello: a Unix socket does not split a short write, and the monitor waits for the reply.
+        # No framing is needed, because `data` is exactly one Hello. A Unix socket does not split a short write, and the
+        # monitor sends nothing more until it has the reply.
         try:
             hello = msgspec.json.decode(data, type=Hello)
         except ValueError:
@@ -163,8 +164,8 @@ async def _greet_through_nats(
         return msgspec.json.encode(Welcome(is_accepted=False, problem="cannot decode the request"))
     if (offer := hello.tunnel) is None:
         return msgspec.json.encode(acceptor.welcome(Hello(), find_problem()))
-    # Any NATS user of the venue could send a Hello in a monitor's name. So ask the named monitor to confirm the key, on
-    # a subject that only its own NATS user can read.
+    # Any NATS user of the venue could send a Hello in a monitor's name. So ask the named monitor to confirm that it
+    # offered this key. The request goes to a subject that only that monitor's NATS user can read.
     peer = tunnels.relay.subjects.owner(hello.monitor, offer.instance)
     if not await tunnels.is_known_at(peer, offer.key) or offer.key in tunnels.by_key:
         return msgspec.json.encode(Welcome(is_accepted=False, problem=f"got no confirmation from {hello.monitor}"))

@@ -32,11 +32,11 @@ from gateway.transport.ledger_backpressure import LedgerBackpressure
 from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
-"""The smallest window, which an idle partition starts with. Even a slow machine finishes this many within a second."""
+"""The smallest window, in requests. An idle partition starts with it. Even a slow machine finishes it in a second."""
 CROWDED_IN_FLIGHT_ORDERS = 50
-"""The reduced limit on each session's unanswered requests.
+"""The reduced limit on each session's unanswered requests, while requests pile up for a partition that has stopped.
 
-It applies while a stopped partition has `in_flight_orders` or more of this gateway's requests waiting.
+It applies once this gateway has `in_flight_orders` or more requests waiting for that partition.
 """
 _TARGET_LATENCY_DIVISOR = 8
 """The target latency is `stall_timeout_ms` divided by this.
@@ -47,10 +47,10 @@ _TRICKLE_NS = 50 * MILLISECOND_NS
 """The interval at which a few requests are admitted despite a full window, so that a cancel can still be sequenced."""
 
 _SLICE_BYTES_PER_REQUEST = 64
-"""The bytes of input that a connection may process at once, per request of the window's size.
+"""Converts the window's size, in requests, to the bytes of input that a connection may process at once.
 
-A typical request is three times as long, so a slice is about a third of a window. Smaller slices would cost much more
-CPU time per request.
+A typical request has about 200 bytes, so one slice of input fills about a third of the window. Smaller slices would
+cost much more CPU time per request.
 """
 FEW_REQUESTS_BYTES = 1_024
 """The bytes of input that a connection processes at once while the intake is full.
@@ -89,10 +89,13 @@ class _Window:
         self.batches: deque[_Batch] = deque()
         """The batches that are in flight, oldest first."""
         self.recent: deque[tuple[MonotonicNs, int]] = deque()
-        """The answers of the last target latency, each as (arrival time, value of `finished` before the answer)."""
+        """The answers that arrived within the target latency, each as (arrival time, `finished` before the answer)."""
         self.answered_at = MonotonicNs(0)
         self.has_stopped = False
-        """Whether the partition has stopped answering. Being stalled is not enough: it may be working off a queue."""
+        """Whether the partition has stopped answering.
+
+        This is stronger than stalled. A stalled partition may still be answering, while it works off a long queue.
+        """
 
     @property
     def in_flight(self) -> int:
@@ -120,14 +123,20 @@ class Intake:
     ) -> None:
         self.backpressure = backpressure
         self.lane = Lane(turns, None, self._wait_ns)
-        """The queue of connections that wait for a turn. They join it while `is_full`, or while others still wait."""
+        """The queue of connections that wait for a turn.
+
+        A connection must join it if the intake is full, or if other connections are already waiting.
+        """
         self.is_full = False
         self.slice_bytes = MIN_WINDOW * _SLICE_BYTES_PER_REQUEST
         """The most bytes of input that one connection may process at once."""
         self.session_limit = in_flight_orders
         """The number of unanswered requests at which a session's input must wait."""
         self.awaited: defaultdict[str, dict[RequestKey, int]] = defaultdict(dict)
-        """By user stream: the last request of each batch in flight, mapped to the `end` to pass to `on_answered`."""
+        """The requests whose answers the dispatchers must report to `on_answered`, by user stream.
+
+        Each is the last request of a batch in flight. It maps to the batch's `end`, which `on_answered` needs.
+        """
         self._in_flight_orders = in_flight_orders
         self._timeout_ns = stall_timeout_ms * MILLISECOND_NS
         self._target_latency_ns = self._timeout_ns // _TARGET_LATENCY_DIVISOR
@@ -176,8 +185,9 @@ class Intake:
         """
         for partition, window in self._windows.items():
             window.has_stopped = partition in stalled and now - window.answered_at > self._timeout_ns
-            # If the partition is not stalled, an overdue batch is not in its queue any more. The requests were lost
-            # when another gateway took over the session, or they are waiting for credit.
+            # Stop counting overdue batches as in flight, unless the partition is stalled. A working partition would
+            # have answered them by now, so they are not in its queue. Either they were lost when another gateway took
+            # over the session, or they are waiting for credit.
             while partition not in stalled and window.batches and self._is_overdue(window.batches[0], now):
                 self._finish(window, window.batches[0].end)
             window.resize(now - self._target_latency_ns)

@@ -33,15 +33,19 @@ from exchange.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcN
 from exchange.streams.api import StreamSample
 
 GUARANTEED_FILLS = 500
-"""This many fills may always be unbooked, and the venue may always make this many per target lag. A trade has two."""
+"""The number of fills that backpressure always permits. A trade has two fills.
+
+This many may be unbooked at any time, and the venue may make this many per target lag.
+"""
 GUARANTEED_REQUESTS = 250
 """The requests that a gateway may always publish per target lag."""
 BACKLOG_CHECK_MS = 100
 """The interval between checks while `has_backlog` or `is_behind`."""
 _TARGET_LAG_MS = 500
-"""How far the ledger may be behind.
+"""The target lag: how far the ledger may be behind.
 
-A withdrawal waits four times as long for the response to its recall, which must also pass the ledger's queue.
+It is a quarter of the time for which a withdrawal waits for its budget recall. The response to the recall has to pass
+through the ledger's queue, so it is delayed by the lag.
 """
 _STOPPED_AFTER_LAGS = 5
 """The number of target lags without a transaction after which the ledger counts as stopped.
@@ -54,9 +58,12 @@ _BEHIND_FOR_LAGS = 3
 If backpressure ended as soon as the queue was short, all the waiting input would enter at once.
 """
 _MAX_PAUSE_LAGS = 2
-"""The longest pause, in target lags, by which input makes up for having exceeded a guaranteed rate."""
+"""The longest pause of the input, in target lags, after a count has overshot its guaranteed rate."""
 _MAX_FILL_COUNTS = 1_000
-"""Older `_FillCount`s are dropped. Their fills then count as booked together with the oldest one that remains."""
+"""The most `_FillCount`s that are kept.
+
+Older ones are dropped. Their fills count as booked once the ledger reaches the oldest count that remains.
+"""
 _FILLS_PER_TRADE = 2
 _FILL = encode_prefix(Fill)
 
@@ -114,7 +121,8 @@ class LedgerBackpressure:
 
         It is above 1 in a large cluster, where a gateway reads only some of the user partitions.
         """
-        # Trades reach the ledger in batches. The normal wait for a batch must not count as a backlog (decision 53).
+        # Add two delivery intervals to the target lag. Trades reach the ledger in batches, and the normal wait for a
+        # batch must not count as a backlog (decision 53).
         self._target_lag_ns = (_TARGET_LAG_MS + 2 * delivery_interval_ms) * MILLISECOND_NS
         self._fills = self._booked_fills = 0
         self._latest_fill: bytes | None = None
@@ -168,7 +176,8 @@ class LedgerBackpressure:
             return
         if type(transaction.operation) is TradeExecuted:
             self._forwarding_ns = transaction.time - transaction.operation.transact_time
-        # Any transaction shows that the trades before it in the queue are booked, but not those still on their way.
+        # The transaction shows that every trade that entered the ledger's queue before it is booked. A trade takes
+        # `_forwarding_ns` to reach that queue, so subtract that to get the time of the last booked trade.
         booked_until = transaction.time - self._forwarding_ns
         while self._unbooked_counts and self._unbooked_counts[0].transact_time <= booked_until:
             self._booked_fills = self._unbooked_counts.popleft().fills
@@ -208,8 +217,8 @@ class LedgerBackpressure:
             return
         fill, self._latest_fill = decode_user_stream(self._latest_fill), None
         assert isinstance(fill, Fill)
-        # If venue time has been set back, earlier counts have times that the ledger would not reach for long. Merge
-        # them into this one.
+        # Merge into this count any earlier counts whose trade times are not before this fill's. If venue time has been
+        # set back, the ledger would not reach those times for long, and the fills would look unbooked.
         seen_at, counts = now, self._unbooked_counts
         while counts and counts[-1].transact_time >= fill.transact_time:
             seen_at = counts.pop().seen_at
@@ -224,7 +233,8 @@ class LedgerBackpressure:
         known = counts[-1].transactions if counts else 0
         if transactions > known:
             self._advanced_at = now
-        counts.append(_TransactionCount(now, max(known, transactions)))  # a sample can be older than the previous one
+        # A sample can be older than the previous one, so do not let the count decrease.
+        counts.append(_TransactionCount(now, max(known, transactions)))
         while counts[0].seen_at < now - 2 * self._target_lag_ns:
             counts.popleft()
 
@@ -233,6 +243,7 @@ class LedgerBackpressure:
         if not self._transaction_counts:
             return 0
         first, last = self._transaction_counts[0], self._transaction_counts[-1]
-        # The ledger writes in batches, so a short period could show a rate that it cannot keep up.
+        # Average over at least half a target lag. The ledger writes in batches, so a shorter period could show a rate
+        # that it cannot keep up.
         period_ns = max(last.seen_at - first.seen_at, self._target_lag_ns // 2)
         return _FILLS_PER_TRADE * (last.transactions - first.transactions) * self._target_lag_ns // period_ns

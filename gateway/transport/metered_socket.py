@@ -68,14 +68,14 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     # --- for a subclass
 
     def create_protocol(self) -> asyncio.Protocol:
-        """Return the protocol. This is called in the first turn, so that a connection costs little until then."""
+        """Return the inner protocol. This is called in the first turn, so that a connection costs little until then."""
         raise NotImplementedError
 
     def on_crowded(self, waiting: bytes) -> bool:
-        """Inspect a waiting connection's unencrypted input, because its peer has too many connections in the queue.
+        """Inspect the input of a connection that waits for a turn behind many others of the same peer.
 
-        A subclass may move `share` to another peer, so that an important request skips the queue. Return True if more
-        input is needed to decide.
+        `waiting` is that input. A subclass may move `share` to another peer, so that an important request skips the
+        queue. Return True if more input is needed to decide. This method is not called for TLS connections.
         """
         return False
 
@@ -118,7 +118,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, lambda: self._peek(may_wait=False))
 
     def _start_opening(self) -> None:
-        if self._is_in_crowd and has_hung_up(self._socket):  # nobody would read the response
+        # During a flood, drop a client that has already disconnected, instead of working on its request.
+        if self._is_in_crowd and has_hung_up(self._socket):
             self.abort()
             return
         self._is_opening = True
@@ -256,7 +257,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             if self._is_negotiating:
                 tls.do_handshake()
                 self._is_negotiating = False
-            while self._incoming.pending or tls.pending():  # this avoids an exception for most reads
+            # Read only while data is pending. Reading until SSLWantReadError would cost an exception every time.
+            while self._incoming.pending or tls.pending():
                 if not (record := tls.read(_RECORD_BYTES)):
                     break
                 records.append(record)

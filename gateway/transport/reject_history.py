@@ -30,7 +30,10 @@ class RejectHistory:
         self._omitted = 0
 
     def add(self, rejected: RejectedLogon, now: MonotonicNs, code: str = "") -> None:
-        """Record and log a reject. Above the rate limit, it is only counted in `omitted_lines` of the next log line."""
+        """Record and log a reject.
+
+        Above the rate limit, the reject is not logged. The next log line counts it in its field `omitted_lines`.
+        """
         self.recent.append(rejected)
         if now >= self._window_end:
             self._window_end = now + REJECT_LOG_WINDOW_S * SECOND_NS

@@ -32,7 +32,10 @@ class Tunnels:
     def __init__(self, relay: Relay, process: str) -> None:
         self.relay = relay
         self.instance = secrets.token_hex(8)
-        """A random ID that, with the process name, forms the subject. Only that process's NATS user may subscribe."""
+        """A random ID for this service's subject, which also contains the process name.
+
+        Only the NATS user of that process may subscribe to the subject.
+        """
         self.by_key: dict[bytes, Tunnel] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         relay.serve(relay.subjects.owner(process, self.instance), self._receive)

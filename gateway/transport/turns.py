@@ -42,17 +42,21 @@ are quick while the lane is paused.
 """
 _BURST_NS = 100_000_000
 _PREEMPTION_NS = 20_000_000
-"""The most waiting time that is charged for one piece of work, on top of its CPU time.
+"""The most elapsed time beyond its CPU time that one piece of work is charged for.
 
-A longer wait means that the process was suspended, which is not the peer's fault.
+If the work took longer, the process was suspended meanwhile, which is not the peer's fault.
 """
 
 _ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 4_000_000
-"""The shortest and the longest round. Between them, a round gets as much time as other work took since the last."""
-_MIN_TURN_NS = 200_000
-"""The least time that a turn deducts from its round.
+"""The shortest and the longest round.
 
-A turn that only reads a request looks cheap, because the request is handled in a later iteration of the loop.
+Within these limits, a round gets as much CPU time as the loop has spent on other work since the previous round.
+"""
+_MIN_TURN_NS = 200_000
+"""The least time that a turn uses up of its round.
+
+Without a minimum, a round could start too much work. A turn that only reads a request measures as almost free, because
+the request is handled in a later iteration of the loop.
 """
 _CREDIT_NS = 1_000_000
 """The CPU time that a connection may use after a turn, before it needs another. One ordinary request fits into it."""
@@ -62,9 +66,10 @@ _HEAD_START_NS = 4_000_000
 """The CPU time for which a new or quiet peer or connection has priority over the busy ones."""
 
 _BUSY_PERCENT = 25
-"""The share of the loop's time above which the busiest peer is logged.
+"""The load, as a percentage of the loop's time, above which the busiest peer is logged.
 
-It applies to all peers together, in a second in which some connection had to wait for a turn.
+The load is that of all peers together during one second. Nothing is logged unless some connection had to wait for a
+turn in that second.
 """
 _LINE_NS = 10 * SECOND_NS
 
@@ -73,7 +78,10 @@ _Result = TypeVar("_Result")
 
 
 class _Entrant:
-    """A peer or a connection in a `_CpuQueue`. Its CPU time is added to its `place`, and the lowest goes first."""
+    """A peer or a connection in a `_CpuQueue`.
+
+    Its `place` grows by the CPU time that it uses. The entrant with the lowest `place` goes first.
+    """
 
     place = 0
 
@@ -84,8 +92,8 @@ _Waiting = TypeVar("_Waiting", bound=_Entrant)
 class _CpuQueue(Generic[_Waiting]):
     """A queue that serves the entrant with the lowest `place` first (start-time fair queueing).
 
-    An idle entrant's place falls behind those of the busy entrants, which gives it priority when it returns. This head
-    start is limited to _HEAD_START_NS.
+    While an entrant is idle, its place stays the same, and the places of the busy entrants grow. So it has priority
+    when it returns. This *head start* is limited to _HEAD_START_NS.
     """
 
     def __init__(self) -> None:
@@ -132,15 +140,16 @@ class _CpuQueue(Generic[_Waiting]):
     def charge(self, entrant: _Waiting, cost_ns: int) -> None:
         entrant.place += cost_ns
         if self._waiting:
-            # Advance the fair place at about half the pace of a busy entrant, so that busy entrants use up their head
-            # start. It must advance, or an endless flood of new entrants would always be ahead of them.
+            # Advance the fair place, from which a new entrant's place is derived. If it stood still, an endless flood
+            # of new entrants would always be ahead of the busy ones. Advance it at only half the pace of a busy
+            # entrant's place, so that an entrant that stays busy loses its head start.
             self._fair_place += cost_ns // (2 * len(self._waiting) + 2)
         elif entrant.place > self._fair_place:
             self._fair_place = entrant.place
 
 
 class Peer(_Entrant):
-    """A client whose CPU time is counted as one: an address, or an authenticated identity such as a participant.
+    """A client to which CPU time is charged: an address, or an authenticated identity such as a participant.
 
     `waiting` holds its connections that wait for a turn.
     """
@@ -204,7 +213,7 @@ class Turns:
     def try_turn(self, lane: Lane) -> bool:
         """Take a turn without queueing, and return whether that was possible.
 
-        It is not if another peer of the lane is waiting, the round is used up, or the lane is paused.
+        The attempt fails if another peer of the lane is waiting, the round is used up, or the lane is paused.
         """
         if lane.waiting or self._left_ns <= 0 or lane.wait_ns():
             return False
@@ -284,8 +293,8 @@ class Turns:
                 self._lanes.rotate(-1)
                 self._serve(lane)
                 has_served = True
-        # Schedule the next round behind the tasks that this round has woken, so that the first of them can always
-        # start.
+        # Schedule the next round only now, so that it runs after the tasks that this round has woken. They then start
+        # within this round's time, and at least the first of them is always allowed to.
         loop = asyncio.get_running_loop()
         if has_served:
             self._round_began_ns = began_ns
@@ -333,7 +342,7 @@ class Share(_Entrant):
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
         self.setup_turns = 0
-        """The number of coming turns that do not move the connection back in its peer's queue.
+        """The number of further turns whose CPU time does not count against the connection in its peer's queue.
 
         This lets a connection finish its TLS handshake. Otherwise, in a flood, new connections would always go first,
         so every handshake would begin and none would end.
@@ -342,7 +351,10 @@ class Share(_Entrant):
         self._work: deque[Callable[[], object]] = deque()
         self._ticket: int | None = None
         self._has_turn = False
-        """Whether the latest turn can still start a task. A request is thus read and started with a single turn."""
+        """Whether the connection's latest turn has yet to be used to start a task.
+
+        If so, `wait_for_turn` needs no new turn. One turn is thus enough to read a request and to start its handler.
+        """
         self._credit_ns = _CREDIT_NS
         self._requested: set[asyncio.Future[None]] = set()
         """The futures of the tasks that wait for a turn."""
@@ -393,7 +405,8 @@ class Share(_Entrant):
 
         Only `meter` calls this. After waiting, it calls `end_delay`.
         """
-        # While one step waits, later ones do too, so that a connection's requests do not pass each other.
+        # Run at once if there is credit left and no earlier step is waiting. If an earlier step waits, this one must
+        # too, so that a connection's requests stay in order.
         if (self._credit_ns > 0 and not self._delayed_steps) or self._is_closed or self._turns.is_measuring:
             return None
         turn = self._request_turn(may_be_at_once=not self._delayed_steps)
@@ -478,8 +491,8 @@ class Share(_Entrant):
         if self.setup_turns:
             self.place = place
         if starter is not None and peer.lane is not self._turns.authenticated:
-            # Charge the peer whose turn this was, even if the step has moved the connection to another. Otherwise a
-            # member could use its own turns to exhaust the anonymous peers' share.
+            # The step may have moved the connection from `starter` to an anonymous peer. Charge `starter`, whose turn
+            # it was. Otherwise a member could use its own turns to exhaust the anonymous peers' share.
             peer = starter
         peer.lane.allowance.charge(held_ns, now)
         self._turns.charge(peer, cpu_ns, held_ns, now, starter is not None)
@@ -522,7 +535,8 @@ class _Metered(Coroutine[Any, Any, _Result]):
             self._end_delay()
         elif (turn := self._share.delay_step()) is not None:
             self._is_delayed = True
-            return next(iter(turn))  # as `await turn` does; a task only ever sends None
+            # Suspend the task on `turn`, as `await turn` would. `value` is not lost, because a task only sends None.
+            return next(iter(turn))
         return self._share.measure(self._work.send, value)
 
     def throw(self, *error: Any) -> Any:

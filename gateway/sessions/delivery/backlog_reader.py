@@ -19,20 +19,23 @@ _LEVEL_POLL_S = 0.02
 
 
 class PartitionLevel:
-    """Tracks the `end` up to which a partition has reached a commit level, without reading records. It starts at 0."""
+    """Tracks how far a partition has reached a commit level, without reading its records.
+
+    `end` is the position up to which the level is reached. It is 0 until the sequencer first reports it.
+    """
 
     def __init__(self, partition: str, level: int, client: StreamClient) -> None:
         self.end = 0
         client.subscribe(partition, self, level, None, streams=())
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Do nothing: a level never moves backwards."""
+        """Do nothing. A commit level never moves backwards, so `end` stays valid after a resubscription."""
 
     def on_truncated(self, cut: Position) -> None:
         """Restart at the live edge. No records were read, so none are lost."""
 
     def on_records(self, run: ReadRun) -> None:
-        """Ignore the records, which are only stream bindings."""
+        """Ignore the records. The subscription selects no streams, so only the log's own stream bindings arrive."""
 
     def on_level(self, end: End) -> None:
         """Record that `level` committers hold the partition up to `end`."""
@@ -73,11 +76,11 @@ class BacklogReader:
         self._home = home
         self._levels = levels
         self._cache: dict[tuple[str, bool], tuple[int, list[bytes]]] = {}
-        """By user stream and `for_replay`: the first position and the payloads of the last range read."""
+        """The records that were read last, as (first position, payloads). The key is (user stream, `for_replay`)."""
         self._missing: dict[str, range] = {}
-        """By user stream: the last range of positions that a resend found removed or lost."""
+        """By user stream: the last range of positions that a resend could not read, as they were removed or lost."""
         self._awaited_causes: dict[str, int] = {}
-        """By user stream: the cause that must be committed before the next report is sent."""
+        """By user stream: the cause of the next report, if that report had to wait for the session's commit level."""
 
     def streams_of(self, participant: str) -> Sequence[ReportStream]:
         """Return a participant's streams, one for each symbol partition that has reported to it."""
@@ -93,9 +96,9 @@ class BacklogReader:
     async def read(self, stream: str, first: int, count: int, for_replay: bool = False) -> list[bytes]:
         """Return between 1 and `count` payloads from position `first`. Raises HistoryRemovedError.
 
-        Set `for_replay` when serving a client's request for history. Such a replay has its own cache, because it takes
-        turns with the backlog, which reads other positions of the same streams. It also does not read ahead, because
-        most of its reads are steps of a binary search.
+        Set `for_replay` when serving a client's request for history. A replay alternates with the backlog, which reads
+        other positions of the same streams. The two have separate caches, so that they do not evict each other's
+        records. A replay also does not read ahead, because most of its reads are steps of a binary search.
         """
         if not self._is_cached(stream, first, for_replay):
             max_records = count if for_replay else None
@@ -104,7 +107,10 @@ class BacklogReader:
         return payloads[first - start : first - start + count]
 
     async def read_sent(self, stream: str, position: int, before_waiting: Callable[[], None]) -> bytes | None:
-        """Return the payload of a report to resend, or None if it was removed."""
+        """Return the payload of a report to resend, or None if its record was removed from the log.
+
+        `before_waiting` is called first if the record is not cached, and so has to be read.
+        """
         if position in self._missing.get(stream, ()):
             return None
         if not self._is_cached(stream, position, for_replay=False):
@@ -147,7 +153,7 @@ class BacklogReader:
     # --- searches
 
     async def find_first_retained(self, stream: str, removed: int) -> int:
-        """Return the first retained position of a user stream after `removed`, or its end if there is none."""
+        """Return the first position after `removed` whose record still exists, or the stream's end if there is none."""
         end = next(each.end for each in self.streams_of(stream.partition("/")[2]) if each.name == stream)
         return await find_first_retained(lambda position: self.read(stream, position, 1), removed, end)
 
@@ -156,7 +162,8 @@ class BacklogReader:
 
         The time of a removed record is unknown, so the result can be the position of a removed record.
         """
-        # Usually the whole stream is newer than `since`. One read shows that, and saves the search.
+        # Check the first record before searching. Usually even that record is not older than `since`, and one read is
+        # enough.
         with suppress(HistoryRemovedError):
             if stream.end and await self._read_time(stream, 0, batch_size) >= since:
                 return 0
@@ -173,14 +180,18 @@ class BacklogReader:
         return first
 
     async def _read_time(self, stream: ReportStream, position: int, batch_size: int) -> UtcNs:
-        """Return the time of the first report in the batch at a position, or 0 if it has none."""
+        """Return the time of the first report among `batch_size` records from `position`, or 0 if none is a report."""
         records = map(decode_user_stream, await self.read(stream.name, position, batch_size))
         return next((record.transact_time for record in records if isinstance(record, TapeRecord)), 0)
 
     # --- commit levels
 
     def is_committed(self, stream: ReportStream) -> bool:
-        """Return False while a stream's next record is known to wait for the session's commit level."""
+        """Return whether a stream's next record may have reached the session's commit level.
+
+        The result is False only if `committed_prefix` has held the record back, and its cause is still short of that
+        level.
+        """
         return self._awaited_causes.get(stream.name, -1) < self._level_end(stream)
 
     def committed_prefix(self, stream: ReportStream, records: Records) -> Records:

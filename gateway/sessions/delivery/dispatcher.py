@@ -67,18 +67,20 @@ Records = Sequence[UserStreamPayload]
 _FLUSH_RECORDS = 1_000
 """The most records to deliver between two flushes of the sessions.
 
-A flush at the end of each read is not enough, because one read can have more reports than `unsettled_seq_nums`.
+Each flush checks that a session's journal does not lag by too many MsgSeqNums. Flushing only at the end of a read would
+check too late, because one read can have more reports than the limit `unsettled_seq_nums`.
 """
 _BULK_RECORDS = 100
-"""The number of reports with one cause, such as a mass cancel, from which they are sent as backlog instead of live.
+"""The threshold for a bulk event, such as a mass cancel: this many reports with the same cause.
 
-A backlog is sent in paced batches, so it does not delay the reports of other members.
+The reports of a bulk event are sent as backlog instead of live. A backlog is sent in paced batches, so it does not
+delay the reports of other members.
 """
 ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
-"""The records that the gateway consumes instead of rendering.
+"""The records that update a session's state in the gateway, and are not rendered as FIX messages of their own.
 
-They contribute to a mass request's response (gateway.sessions.delivery.mass_requests) or update the
-connection state (gateway.order_entry.connection_state).
+They contribute to a mass request's response (gateway.sessions.delivery.mass_requests) or update the connection state
+(gateway.order_entry.connection_state).
 """
 
 RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
@@ -94,7 +96,7 @@ _TAKEN_OVER = CancelReason.TAKEN_OVER
 class ReportStream:
     """A user stream or a news stream, with the sessions that read it.
 
-    `end` is the position up to which this gateway has received it. `number` is its index in the gateway's
+    `end` is the position up to which this gateway has read the stream. `number` is the stream's index in the gateway's
     `stream_names`.
     """
 
@@ -191,13 +193,14 @@ class ReportDispatcher:
         self._streams_of: dict[str, list[ReportStream]] = {}
         self._stream_names = stream_names
         self._touched: dict[SessionContext, bool] = {}
-        """The order-entry sessions that need a flush, each with whether its new output consists only of reports."""
+        """The order-entry sessions that need a flush. The value is True if the only new output is reports."""
         self._touched_drop_copies: dict[SessionContext, bool] = {}
         self._unflushed_records = 0
         self._max_live_records = limits.unsettled_seq_nums // 2
         """The longest run of records that is delivered live. A longer run is sent as backlog.
 
-        It is half of `unsettled_seq_nums`, because a live session may already have used the other half.
+        At most `unsettled_seq_nums` of a session's MsgSeqNums may be waiting to become durable. A live session may
+        already have half that many waiting, so a run may add only the other half.
         """
         self._flush_records = min(_FLUSH_RECORDS, self._max_live_records)
         self._subscription = client.subscribe(partition, self, SEQUENCED, None)
@@ -217,7 +220,7 @@ class ReportDispatcher:
         return cut
 
     def on_records(self, run: ReadRun) -> None:
-        """Deliver records of one participant's stream to its live sessions. Raises ReadGapError after a gap."""
+        """Deliver records of one participant's stream to its live sessions. Raises ReadGapError if any are missing."""
         stream = self._streams.get(run.stream)
         if stream is None:
             stream = self._add_stream(run.stream, 0)
@@ -227,7 +230,8 @@ class ReportDispatcher:
         if self._unflushed_records + count > self._flush_records:
             self._flush()
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
-            _start_backlogs(stream)  # before `stream.end` advances, so that the backlogs include this run
+            # Start the backlogs before `stream.end` advances. They begin at that position, and must include this run.
+            _start_backlogs(stream)
         stream.end += count
         if self._intake.backpressure.is_enabled:
             self._intake.backpressure.on_reports(payloads)
@@ -261,9 +265,10 @@ class ReportDispatcher:
         self._unflushed_records += len(records)
 
     def _finish_requests(self, stream: ReportStream, newest_first: Iterable[UserStreamPayload]) -> None:
-        """Find the newest record that answers a request that the intake awaits, and tell the intake.
+        """Tell the intake which of the requests in flight these records show to be finished.
 
-        The request is finished even if its session is not live, and so cannot be sent the answer yet.
+        A partition answers requests in order, so it is enough to report the newest answer that the intake awaits. A
+        request counts as finished even if its session is not live, and the client has not been sent the answer yet.
         """
         if awaited := self._intake.awaited.get(stream.name):
             for record in newest_first:
@@ -273,7 +278,7 @@ class ReportDispatcher:
                     return
 
     def _skip_received(self, run: ReadRun, expected: int) -> Sequence[bytes]:
-        """Return the payloads from stream position `expected`. A new epoch repeats some that were received before."""
+        """Return the payloads from stream position `expected`, dropping earlier ones that a new epoch has repeated."""
         if run.first > expected:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
         return run.payloads[expected - run.first :]
@@ -307,7 +312,7 @@ class ReportDispatcher:
             self._flush()
 
     def _flush(self) -> None:
-        """Flush the sessions that have output. Drop copies come last, so that no order's report waits for one."""
+        """Flush the sessions that have output. Drop copies come last, so that they never delay order-entry reports."""
         touched = self._touched | self._touched_drop_copies
         self._touched, self._touched_drop_copies, self._unflushed_records = {}, {}, 0
         for session, has_only_reports in touched.items():
@@ -372,7 +377,8 @@ class ReportDispatcher:
             del self._drop_copies[participant][session]
         else:
             del self._live[participant][session.name]
-            self._control_callbacks.pop(session, None)  # a session's subscriptions share one callback
+            # The callback may be gone already, because all of a session's subscriptions share one entry.
+            self._control_callbacks.pop(session, None)
 
     @contextmanager
     def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
@@ -392,8 +398,8 @@ class ReportDispatcher:
 def _is_bulk(payloads: Sequence[bytes]) -> bool:
     """Return whether a run looks like the result of one bulk event, such as a mass cancel.
 
-    The test is whether the _BULK_RECORDS records in its middle have the same cause. The run's length alone would not
-    do: a busy member has long runs too, and is cheaper to serve live.
+    The test is whether the _BULK_RECORDS records in the middle of the run have the same cause. The run's length alone
+    would not do. A busy member's ordinary reports come in long runs too, and it is cheaper to send those live.
     """
     start = (len(payloads) - _BULK_RECORDS) // 2
     first, last = decode_user_stream(payloads[start]), decode_user_stream(payloads[start + _BULK_RECORDS - 1])
@@ -441,7 +447,8 @@ def recipients(record: UserStreamPayload) -> tuple[tuple[str, int | None], ...]:
     if type(record) is OrderCanceled or type(record) is OrderReplaced:
         if record.requester is None:
             return () if record.reason is _TAKEN_OVER else ((record.session, None),)
-        # The response to a mass cancel is a separate record, after those of its orders.
+        # An order canceled by a mass cancel counts as unsolicited. The response to that request is a separate record,
+        # which follows the cancels.
         is_mass_cancel = type(record) is OrderCanceled and record.reason is _MASS_CANCEL
         requester = (record.requester.session, None if is_mass_cancel else record.requester.sequence_index)
         return (requester,) if record.requester.session == record.session else (requester, (record.session, None))
@@ -469,9 +476,9 @@ def render_reports(
 
     Return (session name, output) pairs in sending order. A reject is counted once, even if it is sent again.
 
-    `reports` is an output list with one slot per record. A slot receives the report that was rendered for the record's
-    own session, so that drop copies can reuse it. A report with routing fields is left out, because a drop copy must
-    not have them.
+    `reports` is an output list with one slot per record. This function stores there the report that it rendered for the
+    session that entered the order, so that drop copies can reuse it. The slot stays empty if the report has routing
+    fields, because a drop copy must not have them.
     """
     if records and type(records[0]) is NewsDelivered:
         return _render_news(records, first, sessions)
@@ -484,13 +491,14 @@ def render_reports(
             if recipient is not None:
                 is_response = request_sequence_index is not None and not recipient.is_requeued(stream.name, position)
             elif (name := find_recipient(name)) in sessions:
-                recipient, is_response = sessions[name], False  # a close-out order's reports are unsolicited
+                # The operator entered this order as a close-out. The session gets its reports as unsolicited ones.
+                recipient, is_response = sessions[name], False
             else:
                 continue
             # Test the common exact types first, because `isinstance` with a base class is slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
-                    if name in batches:  # the session's earlier reports must be sent first
+                    if name in batches:  # close the session's batch, so that it is sent before this record
                         completed.append((name, batches.pop(name)))
                     completed.append((name, ControlRecord(position, record)))
                     continue

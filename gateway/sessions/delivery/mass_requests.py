@@ -33,8 +33,12 @@ from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.rejects import format_request_reject
 
 MAX_STATE_BYTES = 32_768
-"""The most bytes that open requests may take in a journal's state record. Thousands of requests can be open."""
-# MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
+"""The most bytes that open requests may take in a journal's state record.
+
+A limit is needed because a session can have thousands of open requests.
+"""
+# The MassCancelRejectReason(532) for a reject: 0 means not supported, and 1 means unknown security (FIX 4.4 vol. 4,
+# OrderMassCancelReport).
 _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
     int(RejectReason.UNSUPPORTED_SCOPE): 0,
     int(RejectReason.UNSUPPORTED_SIDE): 0,
@@ -59,7 +63,10 @@ _decode_state = msgspec.msgpack.Decoder(list[_SavedRequest]).decode
 
 
 class _OpenRequest:
-    """A request and its responses so far, by target. `requested_at` is None after a partial response."""
+    """A request and its responses so far, by target.
+
+    `requested_at` is when the request's timeout started. It is None once a partial response has been sent.
+    """
 
     def __init__(self, request: _Request, requested_at: MonotonicNs | None) -> None:
         self.request = request
@@ -88,7 +95,8 @@ class _OpenRequest:
             return b"58=PARTIAL: %b pending\x01" % ", ".join(self.pending).encode("latin-1"), None
         rejected = [(target, response) for target, response in responses if response.reject_reason is not None]
         if not rejected and self.request.scope == MassScope.AT_LOGON:
-            # State this in Text(58) too, because FIX 4.2 lacks MassStatusReqID, TotNumReports and LastRptRequested.
+            # Put the number of orders in Text(58) too. A FIX 4.2 client has no other way to recognize the end of the
+            # list, because that version lacks MassStatusReqID, TotNumReports and LastRptRequested.
             return b"58=LISTED: live orders of the session: %d\x01" % sum(
                 response.orders for _, response in responses
             ), None
@@ -97,7 +105,8 @@ class _OpenRequest:
         _, first_reject = rejected[0]
         reject_reason, detail = first_reject.reject_reason, first_reject.detail
         assert reject_reason is not None
-        if len(rejected) < len(responses):  # the other targets executed the request
+        # Only some targets rejected the request, and the others executed it. Name those that rejected it.
+        if len(rejected) < len(responses):
             detail = ", ".join(target for target, _ in rejected)
         text = format_request_reject(reject_reason, detail).encode("latin-1", "replace").replace(b"\x01", b" ")
         return b"58=%b\x01" % text, reject_reason
@@ -124,7 +133,8 @@ class _OpenRequest:
         )
 
     def _last_status(self, orders: int, reject_reason: int | None) -> bytes:
-        # Symbol and Side are required. 39=8 prevents the client from treating this as a live order.
+        # This report describes no order, but FIX requires Symbol and Side, so placeholders are used if the request has
+        # none. OrdStatus(39)=8 (rejected) keeps the client from taking the report for a live order.
         request = self.request
         return (
             b"37=NONE\x0117=0\x01150=I\x0139=8\x01%b584=%b\x01911=%d\x01912=Y\x0155=%b\x0154=%d\x01151=0\x0114=0\x016=0\x01"
@@ -145,7 +155,7 @@ class MassRequests:
         self._timeout_ns = answer_s * SECOND_NS
         self._open: dict[tuple[int, int], _OpenRequest] = {}
         self._at_logon: _OpenRequest | None = None
-        """The gateway's own request for the current Logon."""
+        """The mass status request that the gateway has issued itself, to list the live orders after this Logon."""
 
     def track(self, request: _Request, now: MonotonicNs) -> None:
         """Track a request that is being published to its targets. Idempotent."""
@@ -261,7 +271,11 @@ def _identify(record: _Request | _Response) -> tuple[int, int, str]:
 
 
 def _request_of(response: _Response) -> _Request:
-    """Reconstruct a request from a response. A request that the gateway rejected has only one target."""
+    """Reconstruct a request from a response.
+
+    The reject reason is copied only if there is a single target. A request that the gateway itself found invalid always
+    has just one. With several targets, the reason came from a matcher, and was not part of the request.
+    """
     has_one_target = len(response.targets) == 1
     reject_reason, detail = (response.reject_reason, response.detail) if has_one_target else (None, "")
     schema: type[_Request] = MassCancel if isinstance(response, MassCanceled) else MassStatusRequest

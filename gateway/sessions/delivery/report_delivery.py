@@ -51,7 +51,10 @@ class ReportRenderer(Protocol):
     def render_backlog(
         self, delivery: "ReportDelivery", stream: ReportStream, first: int, records: Records, unsent: int
     ) -> int:
-        """Send the messages for records from position `first`, except those below `unsent`. Return the records used."""
+        """Send the messages for `records`, which start at position `first`. Return how many records were processed.
+
+        The records below position `unsent` have been sent before, and must not be sent again.
+        """
 
     def render_resend(self, run: ReportRun, position: int, record: UserStreamPayload, dialect: str) -> Message:
         """Render a record as it was first sent, without PossResend(97)."""
@@ -106,7 +109,7 @@ class ReportDelivery:
         self._subscriptions: list[tuple[ReportDispatcher, str]] = []
         """The dispatcher and participant of each live subscription."""
         self._unsaved_ends: dict[str, int] = {}
-        """By user stream: the end of the records whose effects the next state record will include."""
+        """By user stream: the position to which the cursor moves when the next state record is written."""
 
     # --- the session's progress
 
@@ -260,7 +263,8 @@ class ReportDelivery:
         if stream is not None:
             try:
                 await self._send_batch(stream)
-            except HistoryRemovedError:  # removed or lost reports must not lock the session out
+            # Skip the reports that were removed or lost. Otherwise the backlog would fail here after every Logon.
+            except HistoryRemovedError:
                 await self._skip_missing(stream.name)
         elif not await self._renderer.send_requested(self, is_idle=True):
             return False
@@ -276,7 +280,9 @@ class ReportDelivery:
         first, unsent = self._next_position(stream.name), self._cursor.end(stream.name)
         if first == stream.end:
             return
-        count = min(stream.end - first, self._owned.batch_size)  # later records are left to the live edge
+        # Read no further than `stream.end`. Later records have not reached the dispatcher yet, which would deliver them
+        # again once the session is live.
+        count = min(stream.end - first, self._owned.batch_size)
         payloads = await self._reader.read(stream.name, first, count)
         if self._was_interrupted(stream.name, unsent):
             return
@@ -291,11 +297,13 @@ class ReportDelivery:
         if first is None:
             first = await self._reader.find_time(stream, progress.reads_since(stream.name), self._owned.batch_size)
             progress.start_at(stream.name, first)
-            self._state.acked_read.setdefault(stream.name, first)  # or a reset would rewind to position 0
+            # Treat the earlier records as acknowledged. A sequence reset rewinds the cursor to the acknowledged
+            # position, which would otherwise be 0.
+            self._state.acked_read.setdefault(stream.name, first)
         self._cursor.start_at(stream.name, first)
 
     async def _skip_missing(self, stream: str) -> None:
-        """Skip the missing range at a stream's next position, and announce its unsent part in a News."""
+        """Skip the removed or lost records at a stream's next position. A News lists those that were never sent."""
         unsent = self._cursor.end(stream)
         retained = await self._reader.find_first_retained(stream, self._next_position(stream))
         if self._was_interrupted(stream, unsent):
@@ -313,7 +321,8 @@ class ReportDelivery:
 
     async def render_resend(self, run: ReportRun, position: int, dialect: str) -> Message | None:
         """See ReportSource."""
-        # The resend so far is flushed before a read, which blocks while the sequencer is down.
+        # Flush the messages resent so far before reading from the log. The read blocks while the sequencer is down, and
+        # they should not wait for it.
         payload = await self._reader.read_sent(run.stream, position, before_waiting=self._owned.flush)
         if payload is None:
             return None
@@ -322,9 +331,10 @@ class ReportDelivery:
     async def replay(
         self, stream: str, first: int, count: int, on_payloads: Callable[[list[bytes] | None], None]
     ) -> None:
-        """Pass up to `count` payloads to `on_payloads`, or None if removed, unless the session is interrupted.
+        """Read up to `count` payloads for a client's request for history, and pass them to `on_payloads`.
 
-        This serves a client's request for history, and leaves the cursor alone.
+        `on_payloads` gets None if the records were removed. It is not called if a resend or a logout has begun during
+        the read. The cursor does not move.
         """
         try:
             payloads = await self._reader.read(stream, first, count, for_replay=True)

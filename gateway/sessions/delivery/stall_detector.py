@@ -15,9 +15,11 @@ from gateway.messages.value_texts import join_symbols
 _REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
 
-The stall may have been a suspension of the gateway itself. This delay then lets the gateway read and reject the old
-orders in its sockets. The heartbeats in its sockets may be old too. So the gate reopens only after a further heartbeat,
-or if the last tick is recent by the wall clock.
+The gateway itself may have been suspended during the stall. Its sockets then hold old orders, and this delay lets it
+read and reject them before the gate opens.
+
+The heartbeat may have waited in a socket too, so it does not prove a recovery. After the delay, the gate therefore
+reopens only if another heartbeat arrives, or if the last tick is recent by the wall clock.
 """
 _RECHECK_NS = 10 * MILLISECOND_NS
 """How long `is_any_stalled` caches the result that no partition is stalled."""
@@ -42,7 +44,7 @@ class StallDetector:
     def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
         self._partitions = partitions
         self._last_tick_at: dict[str, MonotonicNs] = {}
-        """By partition: the estimated monotonic time of the clock tick that the last timely heartbeat answered.
+        """By partition: when the clock tick of its last timely heartbeat occurred, estimated in monotonic time.
 
         `_tick_times` has the same tick's time in UTC.
         """
@@ -55,7 +57,8 @@ class StallDetector:
         """Record a heartbeat, given the sequencing times of its clock tick and of its user-partition record."""
         settings = self._partitions.get(partition)
         lag = max(0, delivery_time - tick_time)
-        # A late heartbeat shows only that the partition is working through a backlog.
+        # Ignore a heartbeat that is later than the timeout. The partition is still working through a backlog, so new
+        # orders would be late too.
         if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * MILLISECOND_NS:
             return
         if self._is_overdue(partition, now):
@@ -110,7 +113,7 @@ class StallDetector:
 
     def _is_overdue(self, partition: str, now: MonotonicNs) -> bool:
         timeout_ms = self._partitions[partition].stall_timeout_ms
-        # For a new partition, the timeout for the first heartbeat starts at the first check.
+        # A new partition has no heartbeat yet. `setdefault` starts its timeout at this first check.
         return (
             timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * MILLISECOND_NS
         )

@@ -46,7 +46,7 @@ class LogonPolicy(NamedTuple):
 
     comp_id: str
     demo_password: bytes | None
-    """The password to assume if a Logon has no Password(554). It opens only sessions that have this password."""
+    """The password to assume if a Logon has no Password(554). It is then verified like any other password."""
     has_play_money: bool
     """Whether no real money is at stake.
 
@@ -57,7 +57,10 @@ class LogonPolicy(NamedTuple):
     """Returns a description of the port to which a SenderCompID belongs, if that is another port, or else None."""
 
     def is_demo_logon(self, logon: LogonReceived) -> bool:
-        """Return whether an authenticated Logon is to a play-money venue, and uses and keeps the demo password."""
+        """Return whether an authenticated Logon is for a demo.
+
+        That is so if the venue uses play money, and the Logon uses the demo password and does not set a new one.
+        """
         is_published = self.demo_password is not None and logon.password in (None, self.demo_password)
         return self.has_play_money and is_published and Tag.NEW_PASSWORD not in logon.fields
 
@@ -94,7 +97,7 @@ class LogonHandler:
         self._logon: LogonReceived | None = None
         """The Logon without its credentials, for the log."""
         self._paused_since: MonotonicNs | None = None
-        """When messages began to wait behind the Logon."""
+        """When input was paused because further messages followed the Logon during its check, or None."""
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
@@ -146,7 +149,7 @@ class LogonHandler:
             self._screen(session, logon)
 
     def _screen(self, session: SessionContext, logon: LogonReceived) -> None:
-        """Apply the checks that need no password, and start the others."""
+        """Apply the checks that need no password, and then start the password check."""
         address = self._connection.address
         if find_token_name(session.name) is not None:
             self._reject(session.name, GatewayRejectReason.TOKEN_SESSION.format())
@@ -159,8 +162,9 @@ class LogonHandler:
             self._start_check(session, logon)
 
     def _start_check(self, session: SessionContext, logon: LogonReceived) -> None:
-        # Pause only if messages already follow the Logon. A pause stops socket reads, and the gateway would then not
-        # notice a client that disconnects during the check.
+        # Messages that follow the Logon must wait for the check, so pause the input if there are any. Do not pause
+        # otherwise. A pause stops socket reads, and the gateway would not notice a client that disconnects during the
+        # check.
         if self._unidentified.framing.unread_bytes:
             self._pause_processing()
         self._session_name = session.name
@@ -172,8 +176,9 @@ class LogonHandler:
             if not session.is_client_leaving:
                 self._reject_duplicate(session)
                 return
-            # The client has reconnected while its previous connection is still finishing. That connection may be
-            # waiting for the journal to store its last requests and the reply to its Logout.
+            # The client has reconnected while its previous connection is still finishing. Wait for that connection to
+            # close, instead of rejecting this Logon as a duplicate. The old connection may be waiting for the log to
+            # store its last requests and the reply to its Logout.
             self._restart_timer()
             await session.connection.closing.wait()
         try:
@@ -182,10 +187,11 @@ class LogonHandler:
             self._reject(session.name, error.reject_reason.format())
             return
         if self._registry.sessions.get(session.name) is not session:
-            self._reject_unknown(logon)  # removed meanwhile, or added again with another password
+            # During the check, the session was removed, and perhaps added again with another password.
+            self._reject_unknown(logon)
         elif session.connection is not None:
             self._reject_duplicate(session)
-        elif not is_address_allowed(self._connection.address, session.entry.addresses):  # changed meanwhile
+        elif not is_address_allowed(self._connection.address, session.entry.addresses):  # edited during the check
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
         elif fault is not None:
             await self._reject_credentials(session, logon, fault)
@@ -211,7 +217,8 @@ class LogonHandler:
             except WrongCredentialsError as error:
                 fault = str(error)
             self._restart_timer()
-            if session.password_hash == operator_hash:  # otherwise the operator has changed it during the check
+            # If the operator has changed the password during the check, loop and check against the new one.
+            if session.password_hash == operator_hash:
                 return fault
 
     def _validate(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
@@ -223,7 +230,9 @@ class LogonHandler:
             return reason
         if not session.entry.password_change:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
-        if self._policy.is_in_safe_mode():  # a restore may have brought back a stolen password
+        # Safe mode follows a restore, which may have brought back a stolen password. The thief must not be able to
+        # replace it with a new one.
+        if self._policy.is_in_safe_mode():
             return GatewayRejectReason.PASSWORD_CHANGE_IN_SAFE_MODE.format()
         if len(logon.fields[Tag.NEW_PASSWORD]) < NEW_PASSWORD_BYTES:
             return GatewayRejectReason.PASSWORD_TOO_SHORT.format(NEW_PASSWORD_BYTES)
@@ -240,7 +249,8 @@ class LogonHandler:
         self._registry.attach(session, connection)  # from here on, a second Logon is rejected
         if connection.message_log is not None:
             connection.message_log.authenticate(session.entry.purpose)
-        await connection.wait_for_allowance()  # rate-limit Logons: even a rejected one writes records
+        # Rate-limit Logons, because each one writes journal records, even if it is then rejected.
+        await connection.wait_for_allowance()
         connection.charge(BULK_COST)
         try:
             async with session.logon_lock:
@@ -250,11 +260,13 @@ class LogonHandler:
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
-        self._restart_timer()  # each step gets a full timeout, because a busy venue is slow in all of them
+        # Give the next step a full timeout. On a busy venue every step is slow, and their sum could exceed it.
+        self._restart_timer()
         owned.watch_ownership(self._on_ownership_lost)
         reason = _validate_version(session.entry, owned.journal.state, logon)
         reason = reason or owned.fix.validate_logon(logon, instant())
-        if not reason:  # a rejected Logon must have no effects, such as cancel on disconnect
+        # Only a valid Logon may have effects, such as changing the password or the state of cancel on disconnect.
+        if not reason:
             await self._change_password(session, logon)
             await owned.handler.prepare_logon(logon)
             self._restart_timer()
@@ -273,7 +285,8 @@ class LogonHandler:
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)
         owned.start(logon.msg_seq_num, events, instant())
-        self._registry.announce_losses(owned, instant())  # precedes the backlog, whose task has not run yet
+        # This News goes out ahead of the backlog. `start` has created the backlog's task, but it has not run yet.
+        self._registry.announce_losses(owned, instant())
         connection.resume_processing(PauseReason.CREDENTIALS)
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
@@ -304,7 +317,10 @@ class LogonHandler:
         self._rejected.add(name, reason, self._connection.peer, self._logon, numbers)
 
     def _reject_unknown(self, logon: LogonReceived) -> None:
-        """Close without a reply. Only the operator learns whether the session exists on another port."""
+        """Close the connection without a reply.
+
+        If the session exists on another port, the operator's log says so, but the client is not told.
+        """
         name, detail = logon.sender_comp_id.decode("ascii", "replace"), escape_value(logon.sender_comp_id)
         if port := self._policy.find_other_port(name):
             self._reject(name, GatewayRejectReason.WRONG_PORT.format(detail=port))
@@ -321,16 +337,17 @@ class LogonHandler:
         missing = "Password(554) is missing" if logon.password is None else ""
         self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=missing or fault))
         reason = GatewayRejectReason.LOGON_REJECTED.format(detail=missing)
-        # A Logout uses up a MsgSeqNum and writes journal records, so only the first failure gets one. The Logout is
-        # also skipped if the gateway would have to open another user partition for it. Those are never closed, so an
-        # unauthenticated peer must not cause that.
+        # Send a Logout only for the first failure, because each Logout uses up a MsgSeqNum and writes journal records.
+        # Send none if the gateway would first have to open a user partition for this session. An open user partition is
+        # never closed, so an unauthenticated peer must not be able to open one.
         if not session.authentication_failed and self._registry.is_prepared(session):
             session.authentication_failed = True
             await self._reject_by_logout(session, logon, reason)
         self._connection.close(reason.text)
 
     def _reject_duplicate(self, session: SessionContext) -> None:
-        # Close without a reply, which would consume a MsgSeqNum of the live session (FIX session test case 1S).
+        # Send no reply, because it would use up a MsgSeqNum of the session that is logged on (FIX session test case
+        # 1S).
         self._reject(session.name, GatewayRejectReason.ALREADY_LOGGED_ON.format())
         if session.owned is not None:
             session.owned.probe()
@@ -376,7 +393,8 @@ class HopLogonHandler(LogonHandler):
 
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
         self._restart_timer()
-        # The Logon's password is the token's hash. This keeps out a monitor that has not yet seen the token replaced.
+        # The monitor sends the token's hash as the Logon's password. If the token has been replaced and the monitor
+        # does not know yet, the hashes differ, and the Logon is rejected.
         if self._registry.sessions.get(session.name) is not session:
             self._reject_unknown(logon)
         elif not hmac.compare_digest(logon.password or b"", session.password_hash.encode()):

@@ -17,7 +17,7 @@ from gateway.transport.hop import HopAcceptor
 from gateway.transport.reject_history import RejectHistory
 
 _LOGOUT_S = 2.0
-"""How long a shutdown waits for clients to disconnect, and then again for their sessions to be released."""
+"""The timeout for each of the two waits of a shutdown: for clients to disconnect, and for sessions to be released."""
 
 
 class FixPort:

@@ -27,7 +27,7 @@ from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake
 
 RESET_WAIT_S = 60
-"""The longest delay of a due sequence reset while the session still has queued input or a resend in progress."""
+"""The longest time by which queued input or a resend in progress can postpone a session's sequence reset."""
 log = logger()
 
 
@@ -83,7 +83,7 @@ class SessionRegistry:
         self._rejections: Counter[str] = Counter()
         """Reject counts by code, for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
-        """The last removed session of each name, which may not have been released yet."""
+        """By name: the session that was last removed from the config. Its journal may not have been released yet."""
 
     async def acquire(
         self,
@@ -101,7 +101,8 @@ class SessionRegistry:
         await self._prepare(session)
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
-            # The removed session of this name was logged out, but is still connected. It has the same journal.
+            # An earlier session with this name was removed and logged out, but its client is still connected. Both
+            # sessions use the same journal, so abort that connection to release it.
             removed.connection.abort()
         for former in (removed, session):
             if former is not None and former.releasing is not None:
@@ -116,8 +117,9 @@ class SessionRegistry:
             owned.event_counters = self.events, session.events
             if owned.journal.has_applied_resets(self._resets_of(session.entry)):
                 return owned
-            # A reset is outstanding: the session had no owner when it was due, or the owner died before journalling it.
-            # Releasing the session applies the reset. Then acquire it again.
+            # A sequence reset has not been applied yet. Either the session had no owner when the reset was due, or the
+            # owner died before journalling it. Release the session, which applies the reset, and then loop to acquire
+            # it again.
             self.release(session)
             assert session.releasing is not None
             await asyncio.shield(session.releasing)
@@ -131,8 +133,9 @@ class SessionRegistry:
             if session.pending is not None:
                 session.update(*session.pending)
 
-        # Cancel the previous connection's journal lookups for rejected News. They share a CPU budget with all resends,
-        # and a client must not get more of it by reconnecting.
+        # Cancel the journal lookups that are still running for News that the previous connection rejected. These
+        # lookups share a CPU budget with all resends. If they kept running, a client could take more of that budget by
+        # reconnecting.
         if session.classifying is not None:
             session.classifying.cancel()
             session.classifying = None
@@ -150,7 +153,8 @@ class SessionRegistry:
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)
-        self._rejections.update(session.rejections)  # keeps `rejections` cheap: idle sessions have none to add up
+        # Move the session's counts to the port's total, so that `rejections` need not add up those of idle sessions.
+        self._rejections.update(session.rejections)
         session.rejections.clear()
         releasing = self._acquirer.release(owned, self._resets_of(session.entry))
         session.releasing = spawn(releasing, log_failure)
