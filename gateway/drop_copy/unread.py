@@ -224,7 +224,7 @@ class UnreadMeter:
             await self._search(search.streams[stream.name], reader, scopes)
 
     async def _read_receipts(self, session: SessionContext, search: _SessionSearch, end: int) -> Receipts | None:
-        """Return what a session's journal shows, or None if it has none."""
+        """Return what the client has received according to the session's journal, or None if there is no journal."""
         if session.owned is None and end != search.journal_end:
             search.receipts, search.journal_end = (await read_state(self._client, session.entry, end)).receipts, end
             await self._pacer.pause()

@@ -82,7 +82,7 @@ class SessionConnectionState:
 
     @property
     def unanswered(self) -> list[str]:
-        """The partitions that have not answered."""
+        """The partitions that have not yet reported their state for this connection."""
         return [partition for partition, report in self._reports.items() if report is None]
 
     @property

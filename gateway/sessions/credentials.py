@@ -202,10 +202,12 @@ class Authenticator:
         address: str,
         queued: Callable[[], None],
     ) -> None:
-        """Check Username(553), which is absent or the SenderCompID, and Password(554), sent from `address`.
+        """Check the Username(553) and Password(554) of a Logon from `address`.
 
-        Raises WrongCredentialsError unless they are valid, and NotCheckedError if the thread pool's queue is full or
-        the address has failed too often. `queued` is called when the check enters a queue.
+        The username must be absent or equal the SenderCompID. `queued` is called when the check enters a queue.
+
+        Raises WrongCredentialsError if either field is invalid. Raises NotCheckedError if the thread pool's queue is
+        full or the address has failed too often.
         """
         # The password is checked in every case, so that timing does not reveal which field is wrong.
         is_correct = await self._is_password_correct(name, password_hash, password or b"", address, queued)

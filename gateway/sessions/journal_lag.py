@@ -37,15 +37,15 @@ def find_max_ahead(limits: GatewayLimits) -> int:
 
 
 def find_resume_bytes(limits: GatewayLimits) -> int:
-    """Return the bytes of output waiting for the journal below which paused input and reports resume."""
+    """Return the threshold, in bytes of output that waits for the journal, below which input and reports resume."""
     return max(1, limits.outbound_bytes // 2)
 
 
 def find_pauses(held_bytes: int, not_durable: int, is_established: bool, limits: GatewayLimits) -> Pauses:
     """Return the pauses that a session needs.
 
-    `held_bytes` is its output that waits for the journal. `not_durable` counts its outbound sequence numbers that are
-    not durable yet.
+    `held_bytes` is the size of the output that waits for the journal. `not_durable` is the count of outbound sequence
+    numbers that are not durable yet.
     """
     is_full = held_bytes > limits.outbound_bytes
     return Pauses(

@@ -689,7 +689,8 @@ class OwnedSession:
     def catch_up(self) -> None:
         """Suspend live delivery until requested resends and the backlog have been sent."""
         self.suspend()
-        if self.active and (self._replay is None or self._replay.done()):  # a running replay picks up new work itself
+        # Start a replay unless one is running. A running replay finds the new resends and backlog by itself.
+        if self.active and (self._replay is None or self._replay.done()):
             replayer = Replayer(self, self.store, self.handler.reports, self._pacer)
             self._replay = self.connection.run(replayer.run())
 

@@ -251,7 +251,8 @@ class FixConnection(asyncio.Protocol):
             self._report_eof()
         if self._phase is ConnectionPhase.CLOSING:
             return False
-        # True keeps the transport open for the remaining output. TLS cannot half-close, so it gets False.
+        # Return True to keep the transport open for the remaining output. TLS cannot half-close, so return False for
+        # it.
         return self.transport is not None and self.transport.can_write_eof()
 
     @property
@@ -309,7 +310,8 @@ class FixConnection(asyncio.Protocol):
         transport = self.transport
         if transport is None or transport.is_closing():
             if self._phase is ConnectionPhase.FINISHING_INPUT:
-                self.abort()  # the socket is gone, and only held input kept the connection open
+                # The socket has closed already. The connection was kept only to process its held input, so end it now.
+                self.abort()
             return
         self._start_closing(reason)
         self._start_linger_timer()

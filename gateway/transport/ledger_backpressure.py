@@ -40,7 +40,7 @@ This many may be unbooked at any time, and the venue may make this many per targ
 GUARANTEED_REQUESTS = 250
 """The requests that a gateway may always publish per target lag."""
 BACKLOG_CHECK_MS = 100
-"""The interval between checks while `has_backlog` or `is_behind`."""
+"""The interval at which to call `check` while the ledger may be behind (`has_backlog` or `is_behind`)."""
 _TARGET_LAG_MS = 500
 """The target lag: how far the ledger may be behind.
 
@@ -111,9 +111,12 @@ class LedgerBackpressure:
 
     def __init__(self, delivery_interval_ms: int) -> None:
         self.is_enabled = False
-        """Whether to pass reports to `on_reports`. Only a venue that checks credit has orders that need the ledger."""
+        """Whether ledger backpressure applies. If so, the caller must pass all reports to `on_reports`.
+
+        It applies only in a venue that checks credit, because only there do orders wait for the ledger.
+        """
         self.is_behind = False
-        """Whether the ledger works, but has just been seen to lag. Input is paused only while this is true."""
+        """Whether the ledger is making progress, but was recently seen to lag. Input is paused only while it is."""
         self.requests = 0
         """The number of requests that the gateway has published. The caller adds to it."""
         self.fill_weight = 1
@@ -136,7 +139,7 @@ class LedgerBackpressure:
         self._advanced_at = self._checked_at = MonotonicNs(0)
         self._behind_until: DeadlineNs = 0
         self._max_fills = 0
-        """The total of fills above which too many are unbooked."""
+        """The limit on the count `_fills`: the booked fills, plus the most that may be unbooked."""
         self._guaranteed_fills, self._guaranteed_requests = _GuaranteedRate(), _GuaranteedRate()
 
     @property

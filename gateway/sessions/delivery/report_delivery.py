@@ -43,7 +43,7 @@ class ReportRenderer(Protocol):
         """Return whether a stream's backlog must wait for the other streams."""
 
     def awaits_responses(self) -> bool:
-        """Return whether the session waits for responses that it cannot receive live."""
+        """Return whether the session must stay in backlog mode, because it awaits responses such as an order list."""
 
     def subscribe(self, delivery: "ReportDelivery", dispatcher: ReportDispatcher, participant: str) -> None:
         """Add the session to a participant's live readers."""
@@ -60,9 +60,9 @@ class ReportRenderer(Protocol):
         """Render a record as it was first sent, without PossResend(97)."""
 
     async def send_requested(self, delivery: "ReportDelivery", is_idle: bool) -> bool:
-        """Do the next step of any work besides the backlog, and return whether there was one.
+        """Do the next step of any work besides the backlog, such as a replay. Return whether there was such work.
 
-        It is called after each batch of the backlog, and with `is_idle` when no backlog can be sent.
+        This is called after each batch of the backlog. It is also called, with `is_idle`, when no backlog can be sent.
         """
 
 
@@ -135,13 +135,13 @@ class ReportDelivery:
         return position < self._state.poss_resend_below_position.get(stream, 0)
 
     def is_current(self) -> bool:
-        """Return whether the session has nothing to catch up with now, even if it is not live."""
+        """Return whether the session has been sent everything so far. That can be true even if it is not live."""
         if self._owned.live:
             return True
         return self._may_send() and self._state.requeued_range is None and not self.has_backlog()
 
     def is_catching_up(self) -> bool:
-        """Return whether a resend or a backlog is being sent, or waits only for the client to read."""
+        """Return whether a resend or a backlog is in progress, even if it is waiting for the client to read."""
         return not self._owned.live and (self._fix.resending or any(map(self._has_sendable, self.streams())))
 
     def count_backlog(self) -> int:
@@ -263,8 +263,8 @@ class ReportDelivery:
         if stream is not None:
             try:
                 await self._send_batch(stream)
-            # Skip the reports that were removed or lost. Otherwise the backlog would fail here after every Logon.
             except HistoryRemovedError:
+                # Skip the removed or lost reports. Otherwise the backlog would fail here after every Logon.
                 await self._skip_missing(stream.name)
         elif not await self._renderer.send_requested(self, is_idle=True):
             return False
@@ -280,8 +280,8 @@ class ReportDelivery:
         first, unsent = self._next_position(stream.name), self._cursor.end(stream.name)
         if first == stream.end:
             return
-        # Read no further than `stream.end`. Later records have not reached the dispatcher yet, which would deliver them
-        # again once the session is live.
+        # Read no further than `stream.end`. The dispatcher has yet to receive the later records. If they were sent now,
+        # it would send them again once the session is live.
         count = min(stream.end - first, self._owned.batch_size)
         payloads = await self._reader.read(stream.name, first, count)
         if self._was_interrupted(stream.name, unsent):

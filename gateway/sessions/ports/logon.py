@@ -191,7 +191,8 @@ class LogonHandler:
             self._reject_unknown(logon)
         elif session.connection is not None:
             self._reject_duplicate(session)
-        elif not is_address_allowed(self._connection.address, session.entry.addresses):  # edited during the check
+        elif not is_address_allowed(self._connection.address, session.entry.addresses):
+            # The address was allowed before the check, but the operator has changed the list since.
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
         elif fault is not None:
             await self._reject_credentials(session, logon, fault)
