@@ -7,7 +7,7 @@ from exchange.runtime.times import Instant, UtcNs
 
 def instant() -> Instant:
     """Return the current monotonic and wall-clock time."""
-    return Instant(time.monotonic_ns(), time.time_ns())  # type: ignore[arg-type]  # a conversion would slow each order
+    return Instant(time.monotonic_ns(), time.time_ns())  # type: ignore[arg-type]  # MonotonicNs() would slow each order
 
 
 def wall_time() -> UtcNs:

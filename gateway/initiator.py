@@ -17,12 +17,16 @@ from gateway.fix.session.state import SequenceState
 
 _CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 262_144
-"""The maximum input per call of the handler. asyncio stops reading the socket once it has buffered twice as much."""
+"""The most bytes that are read for one call of the handler.
+
+It is also the limit of the StreamReader, which stops reading the socket once it has buffered twice as much.
+"""
 
 EventHandler = Callable[[Sequence[Event], SequenceState], Awaitable[None]]
 """The callback of an Initiator. It receives the new events, possibly none, and the sequence numbers to store.
 
-The numbers already count those events, and the output that will be written when the callback returns.
+The inbound number already includes those events. The outbound number already includes the messages that will be written
+when the callback returns.
 """
 
 
@@ -95,7 +99,8 @@ class Initiator:
         try:
             self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
             reason = await self._serve(reader, writer)
-            if not writer.is_closing():  # in Python 3.11, a TLS transport that was closed twice fails in abort()
+            # Do not close twice. In Python 3.11, that would make the abort() below fail for a TLS transport.
+            if not writer.is_closing():
                 writer.close()
             with suppress(OSError):
                 await asyncio.wait_for(writer.wait_closed(), LOGOUT_TIMEOUT_S)
@@ -144,8 +149,8 @@ class Initiator:
         events: list[Event] = []
         max_delay = self._limits.sending_time_skew_s * SECOND_NS // 2
         while True:
-            # Take the output before calling the handler. `numbers` does not count messages that are queued while the
-            # handler runs, so those must wait for the next round.
+            # Take the output before calling the handler, so that it matches the `numbers` that the handler stores.
+            # Messages that are queued while the handler runs are not in `numbers`, so they wait for the next iteration.
             self._has_output = False
             began = _now()
             self._store.serve_resends(began)

@@ -69,10 +69,12 @@ class LedgerMonitor:
 
     async def _handle_failure(self, error: Exception, now: MonotonicNs) -> None:
         if not self._intake.backpressure.has_stopped(now):
-            # Retry at the next check. If one failed read ended the backpressure, all waiting input would enter at once.
+            # Keep the backpressure on, and retry at the next check. If a single failed read switched it off, all
+            # waiting input would enter at once.
             return
-        # Reads keep failing, or the ledger has stopped. Trading must go on, so stop waiting for the ledger. For
-        # example, a NATS server whose config is from before release 1.5 does not permit this read.
+        # No progress has been seen for seconds: reads keep failing, or the ledger has stopped. Trading must go on, so
+        # stop waiting for the ledger. Reads always fail, for example, on a NATS server whose config is from before
+        # release 1.5, because it does not permit them.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))

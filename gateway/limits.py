@@ -17,7 +17,10 @@ class GatewayLimits(Limits):
     """
 
     connections: int = 1_000
-    """Maximum connections per gateway port, including TLS handshakes. One more evicts an unauthenticated one."""
+    """Maximum connections per gateway port, including those in a TLS handshake.
+
+    At the limit, a new connection evicts an unauthenticated connection.
+    """
 
     pending_connections: int = 500
     """Maximum unauthenticated connections per address and port. One more closes the oldest, which is logged."""
@@ -47,7 +50,10 @@ class GatewayLimits(Limits):
     """Maximum burst of orders and replaces. Further ones are rejected as THROTTLED."""
 
     throttle_breaches: int = 1_000
-    """Maximum THROTTLED orders before a Logout. The count restarts after a `throttle_window_ms` without any."""
+    """Maximum orders that may be rejected as THROTTLED before the session is logged out.
+
+    The count restarts after a `throttle_window_ms` without such a reject.
+    """
 
     messages_per_s: int = 5_000
     """Messages per second that a port reads from all sessions of one participant. Further ones wait in the socket."""

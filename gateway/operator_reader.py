@@ -52,7 +52,7 @@ class OperatorReader:
         self._on_reset = on_reset
         self.state = VenueState()
         self.drop_copy_scopes: dict[tuple[str, str], list[tuple[UtcNs, Scope]]] = {}
-        """The scope history of each drop-copy session that has this home partition, as (sequencing time, scope).
+        """The past and present scopes of each drop-copy session whose home partition this is, as (since, scope) pairs.
 
         The key is (CompID, participant), so a CompID that is reused for another participant inherits no scope.
         """
@@ -60,9 +60,10 @@ class OperatorReader:
         self.amendments = AmendmentIndex()
         self.end = 0
         self.commands_end: int | None = None
-        """The end of the operator commands that are not new: they were applied, or written before this gateway started.
+        """The stream position from which an operator command is new, and must be acted on.
 
-        It is None until the subscription is confirmed.
+        Earlier commands have been applied, or were written before this gateway started. It is None until the
+        subscription is confirmed.
         """
         self._reset_commands: dict[str, int] = {}
         """The stream position of the last reset command for each session."""
@@ -204,9 +205,9 @@ class OperatorReader:
         return self._scheduled.following(now.wall // SECOND_NS)
 
     def on_level(self, end: End) -> None:
-        """Tell the amendment index how far the partition has been read.
+        """Tell the index of trade amendments how far the partition has been read.
 
-        This uses the subscription's end, because `end` can be ahead of the records that have been delivered.
+        The argument `end` is ignored, because it can be ahead of the records that have been delivered.
         """
         self.amendments.end = self._subscription.end
 

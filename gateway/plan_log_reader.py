@@ -30,7 +30,7 @@ class PlanLogReader:
         return self._state.safe_mode is not None
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Note the end of the plan log, up to which it must be read before `on_change` is called.
+        """Note where the plan log ends. `on_change` is not called until it has been read that far.
 
         An earlier state could still contain a token that has since been revoked.
         """

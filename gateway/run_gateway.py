@@ -70,7 +70,7 @@ from gateway.withdrawal import withdraw_while_congested
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500
-"""The number of each port's newest sessions that the status always lists. Older sessions are omitted if unused."""
+"""How many of each port's newest sessions are always listed in the status. Older ones are listed only if in use."""
 log = logger()
 
 
@@ -272,7 +272,7 @@ class Gateway:
         return next((record.participant.user_partition for record in records), None)
 
     def _open_dispatcher_for(self, participant: str) -> ReportDispatcher | None:
-        """Start to read a participant's user partition for a drop copy. Return its dispatcher once that is ready."""
+        """Start to read a participant's user partition for a drop copy. Return its dispatcher, or None if not ready."""
         if (name := self._find_user_partition(participant)) is None:
             return None
         dispatcher = self._follow_user_partition(name)
@@ -297,7 +297,7 @@ class Gateway:
             await self._wait_for_heartbeats(self._dispatchers[session.user_partition])
 
     async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
-        """Wait until a dispatcher knows which symbol partitions are stalled, so that their orders are rejected."""
+        """Wait until a dispatcher knows which symbol partitions are stalled. Orders for those must be rejected."""
         if not dispatcher.stalls.is_initialized(instant().monotonic):
             await dispatcher.read_stored_heartbeats(list(self._references))
         while not dispatcher.stalls.is_initialized(instant().monotonic):  # noqa: ASYNC110
@@ -348,8 +348,8 @@ class Gateway:
     async def _open_session(self, record: SessionSet) -> None:
         """Add a session, so that it can log on.
 
-        First wait until every symbol partition knows its participant, and until its user partition is being read,
-        unless that partition is read on demand.
+        First wait until every symbol partition knows the session's participant. Then wait until the participant's user
+        partition is being read, unless this gateway reads that partition only on demand.
         """
         entry = record.session
         await wait_for_reference_data(self._references, entry.participant)
@@ -380,10 +380,10 @@ class Gateway:
         return {**resets, LOSS: max(loss.next_id for _, loss in losses)} if losses else resets
 
     def _read_schedule_time(self) -> Instant:
-        """Return the time by which scheduled resets fall due.
+        """Return the current time to compare with the schedule of sequence resets.
 
-        This is normally the system time. If the system clock has jumped far ahead of venue time, it is venue time, so
-        that a wrong clock triggers no reset.
+        This is normally the system time. But if the system clock has jumped far ahead of venue time, venue time is
+        returned, so that a wrong clock triggers no reset.
         """
         now = instant()
         latest = self._read_venue_time()
@@ -498,7 +498,8 @@ class Gateway:
         self._journalled = {name for name, end in ends.items() if end}
         for session in [session for port in self.ports.values() for session in port.registry.sessions.values()]:
             if end := ends.get(session.name, 0):
-                with suppress(LogError, StreamClientError):  # an unreadable journal is reported at the Logon
+                # Skip a journal that cannot be read. The error is reported when the session logs on.
+                with suppress(LogError, StreamClientError):
                     numbers = await read_numbers(client, session.entry, end)
                     if session.last_numbers is None:
                         session.last_numbers, session.last_journal_end = numbers, end
@@ -538,7 +539,7 @@ class Gateway:
         return listed
 
     def _has_state(self, session: SessionContext) -> bool:
-        """Return whether a session that is not owned here may have sequence numbers or unread reports to show."""
+        """Return whether an idle session may have sequence numbers or unread reports for the status to show."""
         if session.last_numbers is not None or session.entry.purpose == "drop_copy":
             return True
         return self._journalled is None or session.name in self._journalled

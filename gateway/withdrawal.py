@@ -1,12 +1,13 @@
 """Disconnects a gateway's clients while its node's network link is congested, so that they fail over to another node.
 
 A gateway on a congested link is never completely cut off. Enough traffic gets through to keep its sessions alive, but
-it rejects their orders and delays their reports indefinitely. A member's engine fails over only when it is
-disconnected.
+the gateway rejects their orders and delays their reports indefinitely. A member's engine would stay on that gateway,
+because an engine fails over only when it is disconnected.
 
-The gateway withdraws its ports only if it has fallen behind *and* its link is congested. Neither is enough alone: a
-gateway also falls behind when the whole venue does, and a gateway on a slow link may still keep up. Once it keeps up
-again, it accepts clients again. That also helps clients that have no other gateway left.
+So the gateway *withdraws* its ports: it disconnects its clients, and turns new ones away. It does so only if it has
+fallen behind *and* its link is congested. Neither is enough alone: a gateway also falls behind when the whole venue
+does, and a gateway on a slow link may still keep up. Once the gateway keeps up again, it accepts clients again, because
+some clients may have no other gateway left.
 """
 
 import asyncio
@@ -43,6 +44,6 @@ async def withdraw_while_congested(
 
 
 async def _is_node_congested(config: ProcessConfig) -> bool:
-    """Return whether this node's indexer reports a congested link, and the other nodes have a quorum without it."""
+    """Return whether this node's indexer reports a congested link, and the cluster has a quorum without this node."""
     slow = await fetch_own_slowness(config)
     return slow is not None and slow.cause is SlowCause.CONGESTION and slow.response is not StallResponse.NEEDED

@@ -77,8 +77,8 @@ class SessionRejectReason(RejectCode):
         "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1",
         "Reset the sequence numbers before sending the Logon.",
     )
-    # FIX engines parse the expected MsgSeqNum out of this text. So keep the conventional wording, and put no digit and
-    # no other "expecting" before it.
+    # Keep the conventional wording, because FIX engines parse the expected MsgSeqNum out of this text. They look for
+    # the first number or the first "expecting", so neither may occur earlier in the text.
     MSG_SEQ_NUM_TOO_LOW = (
         LOGOUT,
         NO_REASON,
@@ -241,7 +241,8 @@ LOGOUT_REQUIRED: Final = frozenset(
         SessionRejectReason.INVALID_LOGON_OPTION,
     )
 )
-"""The reasons for rejecting a Logon that always get a Logout, because the peer needs its text to correct the Logon.
+"""The reasons for which a rejected Logon is always answered with a Logout.
 
-For other reasons, a peer that may have missed reports is disconnected without a Logout (decision 28).
+The peer needs the Logout's text to correct its Logon. If a Logon is rejected for any other reason, and the peer may
+have missed reports, the connection is closed without a Logout (decision 28).
 """

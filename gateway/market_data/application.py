@@ -33,9 +33,9 @@ from gateway.sessions.owned_session import OwnedSession
 from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 MARKET_DATA_BEHIND_S = 5
-"""The seconds for which a session's backlog may grow while its socket is full.
+"""The seconds for which a session's backlog may keep growing because the client does not read fast enough.
 
-If its updates are also late by then, the backlog is discarded, and the session gets new snapshots.
+After that, if the client's updates are also late, the backlog is discarded and the client gets new snapshots.
 """
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for the feed to load before it opens anyway. Unloaded partitions are reported as stale."""
@@ -43,7 +43,7 @@ _LOAD_POLL_S = 0.01
 _ENVELOPE_BYTES = 512
 """The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
 _BATCH_BYTES = 65_536
-"""The most bytes of updates or snapshots that a session is sent at once. The rest follows as its backlog."""
+"""The most bytes of updates or snapshots that are sent to a session at once. The rest waits in its backlog."""
 _MIN_WINDOW_BYTES = 4_096
 
 log = logger()
@@ -74,7 +74,10 @@ class MarketDataApplication:
         self._start_ends_ns = 0
         """The monotonic time until which stale partitions are not logged, because they are normal during a start."""
         self._refresh_timer = UpdateTimer(self._send_refreshes, interval_ms=0)
-        """Paces the full refreshes. They are costly, and on the feed's timer they would delay incremental updates."""
+        """The timer that paces full refreshes. They are slow to build, so they have a timer of their own.
+
+        On the feed's timer, they would delay the incremental updates.
+        """
         self._heavy_queue = ConflatingQueue(self._publish_to_heavy_clients)
         feed.listeners.append(self._publish)
 
@@ -100,9 +103,10 @@ class MarketDataApplication:
         return MarketDataHandler(self, session, owned, self._encoders[wire_format])
 
     async def follow(self, partitions: Iterable[str]) -> None:
-        """Load new partitions, and wait until they are current. After a restart, that takes the next clock tick.
+        """Load the market data of new partitions, and wait until it is current.
 
-        The wait is limited, so that market data never keeps a gateway from opening.
+        After a restart, a partition becomes current only with its next clock tick. The wait has a timeout, so that
+        market data never keeps a gateway from opening.
         """
         started_ns = instant().monotonic
         self._start_ends_ns = started_ns + self._feed.limits.market_data_stale_ms * MILLISECOND_NS
@@ -131,7 +135,8 @@ class MarketDataApplication:
             self._next_count_ns = now.monotonic + SECOND_NS
             for handler in self.handlers.values():
                 handler.check_progress()
-        self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
+        # Updates clear the caches too, but a quiet market has none. Cached snapshots would then pile up.
+        self._clear_caches()
         self.update_listed()
         stale = self._list_stale(now)
         if stale != self._logged_stale and now.monotonic >= self._start_ends_ns:
@@ -160,7 +165,10 @@ class MarketDataApplication:
                 self._refresh_timer.request()
 
     def _assign_heavy_clients(self) -> bool:
-        """Assign the subscriptions of heavy clients to their conflating queue. Return whether there are any."""
+        """Move the subscriptions of heavy clients to the conflating queue. Return whether there are any such clients.
+
+        A client is heavy if it has so many of the port's subscriptions that it could delay the feed for the others.
+        """
         counts: dict[str, int] = defaultdict(int)
         for session, handler in self.handlers.items():
             counts[session.entry.participant] += handler.subscriber.subscription_count
@@ -223,7 +231,8 @@ class MarketDataHandler(SessionHandler):
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self.subscriber.clear()
         connection = self._owned.connection
-        # a sequence reset keeps the socket, so this need not be 0
+        # Start counting from the bytes that the client has read so far. That is 0 on a new socket, but not after a
+        # Logon that resets the sequence numbers in mid-session.
         _, self.subscriber.backlog.taken_bytes = connection.count_output()
         if connection.transport is not None:
             # Let the transport buffer almost nothing. Once the kernel's buffer is full, updates must wait in the
@@ -257,7 +266,7 @@ class MarketDataHandler(SessionHandler):
         self._backlog.is_answering = True
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant, is_from_queue: bool = False) -> None:
-        """Send the feed's updates in one write, or add them to the backlog if they are many or there is no room."""
+        """Send the feed's updates in one write. Those that exceed a batch or the session's room go to the backlog."""
         owned, subscriber = self._owned, self.subscriber
         if not owned.fix.established:
             return
@@ -269,14 +278,15 @@ class MarketDataHandler(SessionHandler):
                 _send(owned, messages, now)
                 owned.flush()
             self.schedule_pending()
-        except Exception as error:  # the other sessions must still get this update
+        except Exception as error:  # Fail only this connection. The other sessions must still get this update.
             owned.connection.failed(error)
 
     def check_progress(self) -> None:
-        """Notify a late client, and conflate the updates of a slow one. Call this every second."""
+        """Warn the client if its updates are late, and conflate them if it is too slow. Call this every second."""
         subscriber, backlog, connection = self.subscriber, self.subscriber.backlog, self._owned.connection
         is_full = not connection.writable.is_set()
-        # Blame the client only while an update is next. Behind a long snapshot, updates pile up even on a fast link.
+        # Count a full socket against the client only if the next message is an update. While a long snapshot is being
+        # sent, updates pile up behind it even if the client reads fast.
         backlog.count_second(is_full and subscriber.is_update_next, *connection.count_output())
         if backlog.is_overrun:
             self._conflate("market_data_backlog_bytes")
@@ -308,16 +318,19 @@ class _SnapshotBacklog:
 
     def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self.is_answering = False
-        """Whether pending snapshots may answer a request. Only then do they count against the client's allowance."""
+        """Whether the client may have caused the pending snapshots, by a market data request or a ResendRequest.
+
+        Only then are the snapshots charged to its allowance.
+        """
         self._subscriber = subscriber
         self._owned = owned
 
     def _find_backlog_room(self) -> int:
         """Return how many bytes of the backlog may be sent now.
 
-        A message that has been handed to the session can no longer be conflated, nor overtaken by a notice. So the
-        output that waits for the journal is limited to about half of what the client reads in a second. For a fast
-        client, this limit grows during a burst.
+        Messages should stay in the backlog for as long as possible. Once the session has taken a message, the message
+        cannot be conflated, and a notice cannot overtake it. So the output that the session holds for its journal is
+        limited to about half of what the client reads in a second. For a fast client, this limit grows during a burst.
         """
         owned, backlog = self._owned, self._subscriber.backlog
         _, taken_bytes = owned.connection.count_output()
@@ -331,7 +344,8 @@ class _SnapshotBacklog:
             messages = self._subscriber.pop_pending(now.wall)
             _send(self._owned, messages, now)
             size = sum(len(body) for _, body in messages)
-            if self.is_answering and not is_update:  # a short request can ask for a deep book
+            # Charge a requested snapshot by its size, because one short request can ask for a very deep book.
+            if self.is_answering and not is_update:
                 self._owned.connection.charge(size // BYTES_PER_MESSAGE)
             room_bytes -= size
         self.is_answering = self.is_answering and self._subscriber.has_pending
@@ -350,7 +364,8 @@ class _SnapshotBacklog:
     async def go_live(self) -> bool:
         if not self._subscriber.has_pending:
             return True
-        # Messages are pending, so `send_backlog` was stopped by output that waits for the journal. Wait for that.
+        # Messages are still pending, so `send_backlog` must have run out of room: too much output is waiting for the
+        # journal. Wait until some of that output has been released.
         await self._owned.wait_for_release()
         return False
 

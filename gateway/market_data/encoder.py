@@ -56,7 +56,7 @@ class ListResult(IntEnum):
 class MessageSeries:
     """The messages of a snapshot or a burst of trades. Each is rendered when a session first needs it (decision 176).
 
-    `messages` yields each of them, and whether another follows.
+    The iterator `messages` yields pairs of a message and whether another message follows.
     """
 
     def __init__(self, messages: Iterator[tuple[Message, bool]]) -> None:
@@ -73,8 +73,8 @@ class MessageSeries:
 class Increments(NamedTuple):
     """The messages of one update for one view, and their approximate size in bytes.
 
-    If the update has very many trades, all but the last are in `trades`. Those messages are sent first, and all views
-    share them.
+    An update with very many trades also has `trades`: separate messages with all of its trades except the last. They
+    are sent before `messages`, and all views share them.
     """
 
     messages: list[Message]
@@ -94,7 +94,8 @@ class Increments(NamedTuple):
 class MarketDataEncoder:
     """Renders messages with at most `entries_bytes` of entries each. Call `clear` whenever the feed changes.
 
-    The bodies of snapshots and increments lack the fields of `format_prefix`, which differ between subscriptions.
+    Snapshots and increments are shared, so they lack the first fields, which differ between subscriptions. The caller
+    gets those from `format_prefix`.
     """
 
     def __init__(self, wire_format: WireFormat, entries_bytes: int, output: SharedOutput) -> None:
@@ -134,7 +135,7 @@ class MarketDataEncoder:
     # --- snapshots
 
     def render_snapshot(self, instrument: InstrumentState, view: View, book_time: UtcNs) -> MessageSeries:
-        """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
+        """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow in X messages, as new entries."""
         key = instrument.definition.symbol, view
         if key not in self._snapshots:
             self._snapshots[key] = MessageSeries(self._render_snapshot(instrument, view, book_time))
@@ -143,7 +144,10 @@ class MarketDataEncoder:
     def _render_snapshot(
         self, instrument: InstrumentState, view: View, book_time: UtcNs
     ) -> Iterator[tuple[Message, bool]]:
-        """Render the W at once. The levels that do not fit are copied, and rendered as X messages when needed."""
+        """Render the W at once, and the X messages with the remaining levels only when they are needed.
+
+        The levels are copied now, because the book may change before then.
+        """
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         head, summary, time = symbol, [], self._format_entry_time(book_time)
         if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
@@ -249,7 +253,10 @@ class MarketDataEncoder:
         return entries
 
     def _format_result(self, terms: Terms) -> str:
-        """Format a settlement price entry. An announced price has the time of its payment, unless that is on hold."""
+        """Format the settlement price entry of a contract: its final price, or else its announced price.
+
+        An announced price comes with the time at which it will be paid, unless the payment is on hold.
+        """
         if terms.settlement_price is not None:
             return f"270={terms.settlement_price}\x01{_FINAL_FLAG}"
         if terms.announced_price is None:
@@ -285,7 +292,10 @@ class MarketDataEncoder:
         )
 
     def _format_entry_time(self, time_ns: UtcNs) -> str:
-        """Format MDEntryDate(272) and MDEntryTime(273). Every stock dictionary allows these, and no other time tag."""
+        """Format MDEntryDate(272) and MDEntryTime(273).
+
+        They are the only tags for the time of an entry that every stock dictionary allows.
+        """
         date, _, time = self._format_time(time_ns).partition("-")
         return f"272={date}\x01273={time}\x01"
 
@@ -350,9 +360,9 @@ def _format_description(instrument: InstrumentState) -> str:
 
 
 def _format_identifiers(identifiers: Identifiers) -> str:
-    """Format the first identifier as SecurityID(48), and the others as NoSecurityAltID(454).
+    """Format the first identifier as SecurityID(48), and the others in the group NoSecurityAltID(454).
 
-    A FIGI is always among the others, because the standard dictionaries lack its SecurityIDSource(22).
+    A FIGI always goes in the group, because the stock dictionaries have no SecurityIDSource(22) value for it.
     """
     text, others = "", []
     for kind, value in identifiers.items():
@@ -398,7 +408,10 @@ def split_by_size(texts: Iterable[str], limit: int) -> Iterator[list[str]]:
 def _format_new_levels(
     levels: list[tuple[str, list[DisplayedLevel]]], skipped: int, symbol: str, texts: UnitTexts, time: str
 ) -> Iterator[str]:
-    """Yield the levels after the first `skipped` as new entries. Each side comes with its MDEntryType(269)."""
+    """Yield the levels as new entries, except for the first `skipped` of them.
+
+    `levels` has a pair for each side of the book: its encoded MDEntryType(269), and its levels.
+    """
     for start, level in islice(((start, level) for start, side in levels for level in side), skipped, None):
         yield f"279=0\x01{start}{symbol}{_format_level(level, texts, time)}"
 
@@ -487,22 +500,28 @@ _SESSION_STATUS: Final = {
     TradingPhase.CLOSED: TradingSessionStatus.CLOSED,
     TradingPhase.HALTED: TradingSessionStatus.HALTED,
 }
-"""The trading session's status, by phase in order of priority. The first phase that any instrument is in applies."""
+"""The status of the whole trading session for each phase, in order of priority.
+
+The first phase that any instrument is in decides. So one instrument in continuous trading makes the session OPEN.
+"""
 
 
 def render_security_status(
     request_id: bytes, instrument: InstrumentState, is_unsolicited: bool, tags: frozenset[bytes]
 ) -> Message:
-    """Return a SecurityStatus(f). `tags` are those that the message has in the session's FIX version."""
+    """Return a SecurityStatus(f). `tags` has the tags that the session's FIX version allows in this message."""
     status, sub_id = _SECURITY_STATUS[instrument.phase]
     session = text = ""
     if sub_id is not None and Tag.TRADING_SESSION_SUB_ID in tags:
         session, text = f"336={TRADING_SESSION_ID.decode()}\x01625={sub_id}\x01", f"58={instrument.phase.name}\x01"
-    elif sub_id is not None:  # FIX 4.2 has neither those tags nor the status Pre-open
+    # FIX 4.2 lacks TradingSessionSubID(625) and Text(58) here, so TradingSessionID(336) names the phase. It also lacks
+    # the status Pre-open, so an auction is sent as Price Indication.
+    elif sub_id is not None:
         session = f"336={instrument.phase.name}\x01"
         status = _PRICE_INDICATION if status == _PRE_OPEN else status
     body = f"55={instrument.definition.symbol}\x01"
-    if Tag.MATURITY_DAY in tags:  # FIX 4.2 has no SecurityList
+    # FIX 4.2 has no SecurityList(y), so a contract's closing date and description are sent in this message.
+    if Tag.MATURITY_DAY in tags:
         if instrument.terms.closes_at is not None:
             date = timestamp_text(instrument.terms.closes_at).decode()
             body += f"200={date[:6]}\x01205={date[6:8]}\x01"

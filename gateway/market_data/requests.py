@@ -50,7 +50,10 @@ _QUALIFIER_TAGS: Final = (
     Tag.NO_LEGS,
     Tag.NO_UNDERLYINGS,
 )
-"""Tags that select something other than the symbol's own market, such as a future, a size or a trading session."""
+"""The tags that narrow a symbol down, for example to one maturity, size or trading session.
+
+The venue has only one book for each symbol, so it rejects a request that has one of them.
+"""
 
 
 class RequestType(StrEnum):
@@ -102,7 +105,10 @@ class RequestRejectedError(Exception):
 
 
 def parse_request_type(msg_type: bytes, fields: Fields) -> RequestType:
-    """Return what a request asks for. Raises RequestRejectedError. Only a SecurityListRequest has a default."""
+    """Return a request's SubscriptionRequestType(263). Raises RequestRejectedError if it is missing.
+
+    Only a SecurityListRequest may omit the tag, and then asks for a snapshot.
+    """
     value = fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, b"0" if msg_type == SECURITY_LIST_REQUEST else None)
     if value is None:
         raise _invalid(GatewayRejectReason.MD_REQUEST_TYPE_MISSING, fields, Tag.SUBSCRIPTION_REQUEST_TYPE, "0 1 2")
@@ -126,7 +132,7 @@ def parse_book_request(
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, Tag.MD_UPDATE_TYPE, "0 1")
     if fields.get(Tag.AGGREGATED_BOOK, b"Y") != b"Y":
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, Tag.AGGREGATED_BOOK, "Y")
-    # 1 (top of book) or 2 (price depth); MarketDepth(264) decides
+    # Accept MDBookType 1 (top of book) and 2 (price depth) alike. Only MarketDepth(264) sets the number of levels.
     if fields.get(Tag.MD_BOOK_TYPE, b"2") not in (b"1", b"2"):
         raise _unsupported(Tag.MD_BOOK_TYPE)
     wanted = set()

@@ -1,7 +1,8 @@
 """The subscriptions of one session, and the messages to send for them. Sans-I/O.
 
-Updates that cannot be sent at once wait in a backlog. If the client is too slow for that, its subscriptions are marked
-for new snapshots (decision 58). While its updates are late, it has a notice that its books are stale (decision 263).
+Updates that cannot be sent at once wait in a backlog. If they wait for some seconds, they are *late*, and the client
+gets a notice that its books are stale (decision 263). If the client keeps falling behind, the backlog is discarded, and
+the client gets new snapshots instead (decision 58).
 """
 
 from collections import defaultdict
@@ -68,15 +69,19 @@ _BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
 MARKET_DATA_DEPTH = 100
 """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
 _BAND_STEPS = 10
-"""A band is normally sent at most once a second. It is sent at once if it has moved by its width divided by this."""
+"""The number of steps into which the width of a price band is divided, to decide whether a move is large.
+
+A band that has moved by a step or more is sent at once. Smaller moves are sent at most once a second.
+"""
 
 
 @dataclass(slots=True)
 class SharedMarket:
-    """What all subscribers of a gateway read.
+    """The market state that all subscribers of a gateway share.
 
-    `instruments` and `partitions`: the feed's state, by name. `listed`: the partition of each symbol in reference data,
-    which can be ahead of the feed. `stale`: the partitions whose market data is not current.
+    - `instruments` and `partitions` are the feed's state, by name.
+    - `listed` has the partition of each symbol in the reference data. It can have symbols that the feed lacks so far.
+    - `stale` has the partitions whose market data is not current.
     """
 
     instruments: Mapping[str, InstrumentState]
@@ -92,12 +97,14 @@ class SharedMarket:
 
 @dataclass(slots=True, eq=False)
 class _Subscription:
-    """An accepted request. `book` is set for a MarketDataRequest. Unless `has_updates`, it ends with its snapshots.
+    """An accepted request. Unless `has_updates` is set, it ends once its snapshots have been sent.
 
-    `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot. Status
-    and list subscriptions have no sequence numbers, and store 0. `route` has the encoded reply routing fields.
-    `session_status` is the last status sent for a TradingSessionStatusRequest. `band` is the last price band sent for a
-    SecurityStatusRequest, and `has_had_band` is whether there has been any.
+    - `route` has the encoded reply routing fields.
+    - `book` has the terms of a MarketDataRequest, and is None for other requests.
+    - `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot.
+      Status and list subscriptions have no sequence numbers, and store 0.
+    - `session_status` is the last status sent for a TradingSessionStatusRequest.
+    - `band` is the last price band sent for a SecurityStatusRequest, and `has_had_band` is whether any was sent.
     """
 
     msg_type: bytes
@@ -129,20 +136,23 @@ class FixSubscriber:
         """The News that explains the next snapshots, if the client did not request them."""
         self.backlog: Backlog[Message] = Backlog(encoder.output, _measure)
         self._waiting: dict[tuple[_Subscription, str], None] = {}
-        """The subscriptions and symbols that need a new snapshot if the backlog is discarded."""
+        """The (subscription, symbol) pairs with updates in the backlog. They need new snapshots if it is discarded."""
         self._market = market
         self._encoder = encoder
         self._limits = limits
         self._active: dict[tuple[bytes, bytes], _Subscription] = {}
-        """By MsgType and request ID."""
+        """The active subscriptions, by MsgType and request ID."""
         self._pending: dict[tuple[_Subscription, str], int] = {}
-        """The snapshots to send, in order. Each waits until the backlog has been sent up to the position given here."""
+        """The (subscription, symbol) pairs that need a snapshot, in order.
+
+        Each value is the end of the backlog when the snapshot was scheduled. The updates up to there are sent first.
+        """
         self.changed_views: dict[tuple[_Subscription, str], None] = {}
-        """The views of full refresh subscriptions that have changed since the last `schedule_refreshes`."""
+        """The (subscription, symbol) pairs that get full refreshes, and have changed since `schedule_refreshes`."""
         self.queued_views: set[tuple[_Subscription, str]] = set()
-        """The views whose updates come from the queue of heavy clients (conflating_queue.py)."""
+        """The (subscription, symbol) pairs that get their updates through the ConflatingQueue of heavy clients."""
         self._staleness_after: int | None = None
-        """How far the backlog must be sent before the next notice that a partition is stale or current."""
+        """The backlog position up to which updates must be sent before the next notice about a partition."""
         self._late: set[str] = set()
         """The symbols whose updates reach this client late."""
         self._late_changes: set[str] = set()
@@ -152,7 +162,10 @@ class FixSubscriber:
         """The status subscriptions that were sent a band change in the current second, each with its symbol."""
         self._continuation: _Continuation | None = None
         self._announced_stale: dict[str, bool | None] = {}
-        """By partition: whether the client was last told that it is stale. None if a gap fill may have hidden that."""
+        """By partition: whether the last notice to the client said that the partition is stale.
+
+        The value is None after a gap fill, because the client may have missed that notice.
+        """
 
     @property
     def subscription_count(self) -> int:
@@ -169,7 +182,8 @@ class FixSubscriber:
         self.changed_views.clear()
         self._announced_stale.clear()
         self._waiting.clear()
-        self.backlog = Backlog(self._encoder.output, _measure)  # the next socket counts its bytes from 0
+        # Replace the backlog, because its byte counts belong to the old socket.
+        self.backlog = Backlog(self._encoder.output, _measure)
         self._late.clear()
         self._late_changes.clear()
         self._ever_late.clear()
@@ -238,7 +252,7 @@ class FixSubscriber:
     def assign_to_queue(self, is_heavy: bool) -> None:
         """Move all incremental subscriptions to the conflating queue if `is_heavy`, and otherwise back to the feed.
 
-        Call this only while that queue is empty.
+        Call this only while the conflating queue is empty. A subscription would otherwise miss or repeat updates.
         """
         subscriptions = self._active.values() if is_heavy else ()
         self.queued_views = {
@@ -254,7 +268,8 @@ class FixSubscriber:
     ) -> list[Message]:
         """Return the messages for the feed's updates that fit in `room_bytes`. The others wait in the backlog.
 
-        Full refreshes wait for `schedule_refreshes`, because a deep book takes long enough to delay other sessions.
+        Full refreshes are not rendered here, but wait for `schedule_refreshes`. Rendering a deep book is slow, and
+        would delay the updates of other sessions.
         """
         messages: list[Message] = []
         for subscription in self._active.values():
@@ -263,7 +278,9 @@ class FixSubscriber:
                     continue
                 if ((subscription, symbol) in self.queued_views) != is_from_queue:
                     continue
-                if sequence is None:  # it still needs a snapshot, perhaps because the instrument is new to the feed
+                # This symbol needs a snapshot, not an update. Schedule it again, in case the last attempt was dropped
+                # because the feed did not have the instrument yet.
+                if sequence is None:
                     self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
@@ -319,7 +336,10 @@ class FixSubscriber:
         return update.is_new_instrument or update.is_new_phase or is_new_auction or is_redefined
 
     def _is_band_due(self, subscription: _Subscription, update: InstrumentUpdate) -> bool:
-        """Return whether to send the band now. After one change in a second, small moves wait for `send_bands`."""
+        """Return whether to send the price band now.
+
+        If a change of the band was already sent in this second, a small move waits for `send_bands`.
+        """
         if not (update.is_new_band or update.trades):
             return False
         band, sent = update.instrument.band, subscription.band
@@ -328,7 +348,10 @@ class FixSubscriber:
         return band != sent and abs(band.lowest - sent.lowest) * _BAND_STEPS >= sent.highest - sent.lowest
 
     def _render_band(self, subscription: _Subscription, symbol: str, is_snapshot: bool = False) -> list[Message]:
-        """Return a News with the band if it has changed. A snapshot repeats it, in case the client has missed it."""
+        """Return a News with the price band if the band has changed.
+
+        A snapshot repeats an unchanged band too, in case the client has missed the earlier News.
+        """
         band = self._market.instruments[symbol].band
         if band == subscription.band and not (is_snapshot and subscription.has_had_band):
             return []
@@ -396,7 +419,9 @@ class FixSubscriber:
     def on_gap_fill(self) -> None:
         """Schedule new snapshots and notices, because the client may have missed any message."""
         self._announced_stale = dict.fromkeys(self._announced_stale)
-        self._late |= self._ever_late  # until their new snapshots have been sent
+        # The client may have missed the notice that a late book is current again. So mark each book that was ever late
+        # as late. The client then gets that notice once more, after the book's new snapshot.
+        self._late |= self._ever_late
         self._late_changes |= self._late
         self._clear_backlog()
         for subscription in self._active.values():
@@ -418,7 +443,7 @@ class FixSubscriber:
     def check_lateness(self) -> None:
         """Update which books are late, and schedule the notices. Call this after `backlog.count_second`.
 
-        A late book that waits for a new snapshot stays late until that has been sent.
+        If a late book needs a new snapshot, it counts as late until the snapshot has been sent.
         """
         if self.backlog.is_late:
             subscribed = {symbol for it in self._active.values() if it.has_updates for symbol in it.sequences}
@@ -439,8 +464,11 @@ class FixSubscriber:
 
     @property
     def is_update_next(self) -> bool:
-        """Whether the next message is an update from the backlog. A snapshot waits only for earlier updates."""
-        snapshot_positions = iter(self._pending.values())  # in the backlog, oldest first
+        """Whether the next message is an update from the backlog, and not a snapshot.
+
+        A snapshot waits only for the updates that were in the backlog when it was scheduled.
+        """
+        snapshot_positions = iter(self._pending.values())  # backlog positions, oldest first
         next_snapshot_at = next(snapshot_positions, self.backlog.end)
         return self._continuation is None and self.backlog.start < next_snapshot_at
 
@@ -463,9 +491,9 @@ class FixSubscriber:
         subscription, symbol = key = next(iter(self._pending))
         del self._pending[key]
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
-            return []  # it is scheduled again when the feed announces the instrument
+            return []  # The feed lacks the instrument so far. Its first update schedules the snapshot again.
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST and not self._market.is_loaded:
-            return []  # it is scheduled again with the feed's next update
+            return []  # The status depends on all instruments. The feed's next update schedules it again.
         messages = self._prepare_snapshot(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
@@ -483,8 +511,9 @@ class FixSubscriber:
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             instrument = instruments[symbol]
-            # A book without events gets its partition's time. The gateway's clock could claim too much, because the
-            # book's first order may not have reached the feed yet.
+            # A book that has never changed has no time, so use the time that the feed has reached in its partition. The
+            # gateway's clock could be too late for this snapshot: the book's first order may already exist, but not
+            # have reached the feed.
             book_time = instrument.time or self._market.partitions[instrument.partition].time
             snapshot = encoder.render_snapshot(instrument, subscription.book.view, book_time)
             message, is_continued = snapshot.render(0)

@@ -2,6 +2,6 @@
 
 It is separate from the sequenced log. A thread writes it, so that a disk that hangs cannot stop trading.
 
-Credentials are masked before the input is queued for that thread. A full queue drops chunks, so masking them later
-could miss a password whose tag was in a dropped chunk.
+Credentials are masked before the input is queued for that thread, because a full queue drops chunks. If the chunk with
+a password's tag were dropped, the thread could not recognize the password in the next chunk.
 """

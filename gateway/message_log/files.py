@@ -26,16 +26,20 @@ HEADER = struct.Struct("<BqQI")
 UNIDENTIFIED = "_unidentified"
 """The session name under which a connection is logged if it named no known session. No CompID starts with `_`."""
 _FILES_PER_LOG = 8
-"""The number of files over which a log's size limit is divided. A new file begins when one has reached its share."""
+"""The number of files into which a full log is divided. Each file may grow to this fraction of the log's size limit."""
 _MAX_FILES = 100
 """The maximum number of files in a log, however small they are.
 
-Each start of a gateway begins a new file, so that nothing is appended to a half-written chunk.
+Small files can pile up, because each start of a gateway begins a new file. It does so because the previous file may end
+in a half-written chunk.
 """
 
 
 class ChunkKind(IntEnum):
-    """What a chunk holds. The values start at 1, because a power failure can leave a file filled with zeros."""
+    """What a chunk holds.
+
+    No kind is 0. A power failure can leave a file filled with zeros, and those must not be read as chunks.
+    """
 
     IN = 1
     OUT = 2
@@ -164,8 +168,8 @@ class MessageLogEntry(NamedTuple):
 def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[MessageLogEntry]:
     """Yield a session's entries from several gateways in time order. Raises OSError if a file is unreadable.
 
-    This includes unidentified connections whose input contains the session's SenderCompID(49), such as one with a
-    garbled Logon.
+    A connection whose Logon was garbled is logged as unidentified. Such connections are included too, if their input
+    contains the session's SenderCompID(49).
     """
     sender = re.compile(rb"\D49=%b(?![\w.@-])" % re.escape(session.encode()))
     logs: list[Iterable[MessageLogEntry]] = []

@@ -9,7 +9,10 @@ _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CR
 """The length tag of each credential that is a data field, such as RawData(96). Data fields may contain SOH."""
 _LENGTH = re.compile(rb"(?P<length_tag>\d+)=0*(?P<bytes>\d{1,9})\D(?P<data_tag>\d+)=\Z")
 _CONTEXT_BYTES = 32
-"""The number of bytes that are kept from the previous input. They can hold a length field and the tag after it."""
+"""The number of bytes that are kept from the previous input, in case a socket read ends near a credential's tag.
+
+It is enough for a length field and the tag after it.
+"""
 _FIELD_START = re.compile(rb"\x01\d{1,6}=")
 _TRAILER = re.compile(rb"\x0110=(\d{3})\x01")
 _LOOKAHEAD_BYTES = 7
@@ -22,9 +25,10 @@ It is one less than the longest match of `_FIELD_START` and `_TRAILER`.
 def _compile_secret() -> re.Pattern[bytes]:
     """Build a pattern that matches the `=` after a credential's tag.
 
-    No delimiter is required before the tag, because garbled input may lack it. A two-digit tag could then match the end
-    of a longer tag, such as the 89 in NextExpectedMsgSeqNum(789). So it does not match after a digit from 1 to 9,
-    unless that digit ends the credential's own length field.
+    No delimiter is required before the tag, because garbled input may lack it. But a two-digit tag must not match the
+    end of a longer tag, such as the 89 in NextExpectedMsgSeqNum(789). So a two-digit tag does not match after a digit
+    from 1 to 9. The exception is when that digit ends the credential's own length field, as in `95=896=`, where the SOH
+    before RawData(96) is missing.
     """
     tags = sorted(CREDENTIAL_TAGS)
     endings = [b"(?<=%b=)" % tag if len(tag) > 2 else b"(?<=%b=)(?<![1-9]%b=)" % (tag, tag) for tag in tags]
@@ -34,8 +38,8 @@ def _compile_secret() -> re.Pattern[bytes]:
         if len(tag) == 2
         for digits in (1, 2, 3)
     ]
-    # For speed, first test only the last two digits of the tag, which rules out nearly all other fields. Password(554)
-    # is tested in full, because Side(54) in every order would pass that test.
+    # For speed, the pattern first tests only the last two digits of the tag, which rules out nearly all other fields.
+    # For Password(554) it tests all three digits, because 54 would also match Side(54), which is in every order.
     filter_ = b"|".join(sorted({tag[-2:] for tag in tags if tag != Tag.PASSWORD}))
     return re.compile(b"=(?<=(?:.(?:%b)|%b)=)(?:%b)" % (filter_, Tag.PASSWORD, b"|".join(endings)), re.DOTALL)
 
@@ -120,7 +124,8 @@ class Redactor:
             is_waiting = len(text) - end <= _LOOKAHEAD_BYTES
             if not is_waiting:
                 self._data_bytes = None
-                if _FIELD_START.match(text, end):  # if no field starts here, the length is wrong: keep masking
+                # A field must follow the data. If none does, the length was wrong, and masking continues.
+                if _FIELD_START.match(text, end):
                     self._end = None
         elif found := self._end.search(text, at):
             end, is_waiting, self._end = found.start(), False, None

@@ -32,7 +32,7 @@ for more than about a second. Batches are kept small because each log costs four
 thread takes the GIL from the event loop.
 """
 _URGENT_QUEUE_SHARE = 8
-"""The divisor of the queue's limit that makes writing urgent. Above 1/8 of the limit, a batch takes all logs."""
+"""Writing is urgent once the queue exceeds its limit divided by this number. A batch then takes all logs."""
 _IN, _OUT = int(ChunkKind.IN), int(ChunkKind.OUT)
 _CLOSE_TIMEOUT_S = 2.0
 _WARNING_INTERVAL_NS = 60_000_000_000
@@ -69,7 +69,7 @@ class MessageLog:
         self.queued_bytes = 0
         """The total number of bytes that have been queued for the disk since the start."""
         self.processed_bytes = 0
-        """The writer's progress: all data up to this value of `queued_bytes` is written, or dropped after an error."""
+        """The value of `queued_bytes` up to which the thread has written all data, or has dropped it after an error."""
         self.dropped_bytes = 0
         self._data_dir = data_dir
         self._directory = logs_directory(data_dir) / gateway
@@ -80,7 +80,7 @@ class MessageLog:
         self._waiting_from: dict[RotatingLog, int] = {}
         """The value of `queued_bytes` at which each queued log began to wait. The longest-waiting log is first."""
         self._is_closing = False
-        self._connection_ids = count(wall_time())  # unique across restarts
+        self._connection_ids = count(wall_time())  # starting from the time keeps the IDs unique across restarts
         self._thread = ThreadPoolExecutor(1, "message-log")
         self._writing: asyncio.Task[None] | None = None
         self._next_warning: DeadlineNs = 0
@@ -129,7 +129,8 @@ class MessageLog:
             end = next(iter(self._waiting_from.values()), self.queued_bytes)
             try:
                 failures = await asyncio.get_running_loop().run_in_executor(self._thread, self._write, batch)
-            except Exception as error:  # for example, no thread can be started; trading must go on regardless
+            # A failure, such as a thread that cannot be started, must not stop trading. Drop the batch instead.
+            except Exception as error:
                 log_failure(error)
                 failures = [(sum(map(len, chunks)), kind_and_reason(error)) for chunks in batch.values()]
             self.processed_bytes = end
@@ -175,8 +176,7 @@ class MessageLog:
 class ConnectionLog:
     """Logs one connection.
 
-    Which log it belongs in is known only once the connection authenticates or closes. Until then, its traffic is held
-    in memory.
+    The right log is known only once the connection authenticates or closes. Until then, the traffic is held in memory.
     """
 
     def __init__(self, logs: MessageLog, connection_id: int, peer: str) -> None:
@@ -198,8 +198,8 @@ class ConnectionLog:
         if self._target is not None:
             data = self._redactor.redact(data)
             self._logs.enqueue(self._target, HEADER.pack(_IN, wall_time(), self._id, len(data)), data)
-        # Once a Logon has named a session, the held input needs no limit: the gateway stops reading until it has
-        # checked the credentials.
+        # Keep the input in memory until its log is known. The limit applies only until a Logon has named a session.
+        # After that the input cannot grow much, because the gateway stops reading until it has checked the credentials.
         elif self._held_bytes < _MAX_HELD_BYTES or self.session != UNIDENTIFIED:
             self._held.append((ChunkKind.IN, wall_time(), data))
             self._held_bytes += HEADER.size + len(data)

@@ -22,7 +22,7 @@ RETRANSMISSION: Final = b"0"
 NOT_RESENT_AFTER_RESET: Final = frozenset((APPLICATION_MESSAGE_REQUEST_ACK, APPLICATION_MESSAGE_REPORT))
 """The MsgTypes that are not sent again after a sequence reset.
 
-They only describe a replay or the feed. The reports themselves are delivered separately.
+These messages only describe a replay or the state of the feed. They contain no reports, so nothing is lost.
 """
 
 _REQUEST_TYPES = frozenset((RETRANSMISSION, b"2", b"3"))
@@ -110,7 +110,7 @@ def parse_application_request(
     request = ApplicationRequest(response_id, fields[Tag.APPL_REQ_ID], fields[Tag.APPL_REQ_TYPE])
     if request.request_type not in _REQUEST_TYPES:
         return request, ApplicationRejectReason.UNSUPPORTED_APPL_REQ_TYPE
-    # Ignoring a filter would return messages that the client did not request.
+    # Reject an unknown tag. It may be a filter, and ignoring that would return messages that were not requested.
     if not _TAGS.issuperset(fields):
         return request, ApplicationRejectReason.UNSUPPORTED_CRITERION
     ranges = _parse_ranges(fields)

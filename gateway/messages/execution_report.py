@@ -120,7 +120,8 @@ _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
 _LIQUIDITY_FIELDS: Final = {
     Liquidity.ADDED: "851=1\x01",
     Liquidity.REMOVED: "851=2\x01",
-    Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",  # FIX 4.4 lacks 851=4; other versions derive it from this text
+    # FIX 4.4 lacks 851=4 (Auction), so Text(58) says it. The translation to other versions derives 851=4 from that.
+    Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",
 }
 
 _CLOSE_OUT_TEXT: Final = "58=CLOSE_OUT: the venue has entered this order, because the account was overdrawn\x01"
@@ -150,7 +151,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     has no message of its own.
     """
     msg_type = EXECUTION_REPORT
-    # Acknowledgements and fills are the hot path, so they are formatted inline instead of with `_format_order`.
+    # New-order acknowledgements and fills are the hot path, so they are formatted inline, without `_format_order`.
     if type(report) is OrderAccepted:
         order, texts = report.attributes, UNIT_TEXTS[report.units]
         shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
@@ -169,7 +170,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
             avg_px = texts.averages[notional // cum_qty]
         else:
             avg_px = average_price(notional, cum_qty, report.units)
-        # Two f-strings are faster than one here: CPython builds an f-string of more than 30 parts through a list.
+        # The text is split into two f-strings for speed. CPython builds an f-string of more than 30 parts more slowly,
+        # through a list.
         text = (
             f"37={partition}-{report.order_position}\x0117={cause}-{report.ordinal}\x01"
             f"527={cause}-T{report.trade_number}\x01150=F\x0139={'1' if report.leaves_qty else '2'}\x01"
@@ -194,7 +196,8 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
     if CLOSE_OUT_SESSIONS in report.session:
         text = _override_fields(text, _CLOSE_OUT_TEXT)
     body = text.encode("latin-1", "replace")
-    # The routing fields belong to the order's own session, not to another session that changed the order.
+    # Add the routing fields only for the order's own session. They came from that session's request, and mean nothing
+    # to another session that canceled or replaced the order.
     return msg_type, report.route + body if report.route and routed and session == report.session else body
 
 
@@ -267,11 +270,13 @@ def derive_ord_status(report: OrderReport) -> str:
 
 def _format_canceled(report: OrderCanceled, partition: str, session: str) -> str:
     requester = report.requester
-    # An unsolicited cancel has no OrigClOrdID, and Text(58) gives the cause (order-state matrices, D).
+    # Only the reply to a session's own cancel request has OrigClOrdID(41). In the other cases the cancel is unsolicited
+    # for this session, and Text(58) gives the cause (order-state matrices, D).
     if requester is None:
         reason = _CANCEL_REASON_FIELDS[report.reason]
     elif report.reason is _MASS_CANCEL:
-        # A mass cancel has one ClOrdID for many orders, so each order keeps its own and Text(58) names the request.
+        # A mass cancel has one ClOrdID for many orders. So the report has the order's own ClOrdID in tag 11, and the
+        # ClOrdID of the mass cancel in Text(58).
         reason = f"378=99\x0158=MASS_CANCEL {requester.cl_ord_id}\x01"
     elif requester.session != session:
         reason = f"378=99\x0158=REQUESTED: canceled by session {requester.session}\x01"
@@ -284,7 +289,7 @@ def _format_canceled(report: OrderCanceled, partition: str, session: str) -> str
 def _format_replaced(report: OrderReplaced, partition: str, session: str) -> str:
     event = _format_event(report, partition, "5", derive_ord_status(report), report.cl_ord_id)
     priority = "638=0\x01" if report.keeps_priority else "638=1\x01"
-    # OrigClOrdID(41) is always sent. If another session replaced the order, the order's own session needs it to link
+    # Send OrigClOrdID(41) even to a session that did not request the replace. The order's own session needs it to link
     # the new ClOrdID to the old one.
     text = _format_order(report, partition, f"{event}41={report.orig_cl_ord_id}\x01", priority)
     requester = report.requester.session
@@ -376,16 +381,18 @@ def _format_request_rejected(report: RequestRejected, partition: str) -> str:
 
 
 def _format_admission_reject(report: _RequestReject) -> str:
-    """Format a BusinessMessageReject(j) for a request that failed admission. Its ClOrdID remains unused.
+    """Format a BusinessMessageReject(j) for a request that failed admission, for example because of the throttle.
 
-    BusinessRejectReason(380) is Other, because FIX 4.4 has no value for throttling.
+    The member may use the request's ClOrdID again. BusinessRejectReason(380) is Other, because FIX 4.4 has no value for
+    throttling.
     """
     ref_msg_type = _REQUEST_TYPES[type(report)].decode()
     return f"45={report.msg_seq_num}\x01372={ref_msg_type}\x01379={report.cl_ord_id}\x01380=0\x01"
 
 
 def _format_symbol_and_side(report: OrderRejected | StatusUnknown) -> str:
-    # The side of a quarantined record can be any number. An invalid side is reported as 7, Undisclosed.
+    # The reject of a quarantined record repeats its side, which can be any number. Report an invalid side as 7,
+    # Undisclosed.
     return f"55={report.symbol}\x0154={SIDE_CODES.get(report.side, b'7').decode()}\x01"
 
 

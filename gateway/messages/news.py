@@ -86,9 +86,9 @@ class RunningTotals:
 def build_feed_heartbeat_news(
     totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, UtcNs], now: UtcNs
 ) -> Message:
-    """Build a feed heartbeat as a News(B), with the totals of all earlier messages.
+    """Build a feed heartbeat as a News(B). Its totals cover the drop copies that were sent before it.
 
-    Its text has one part per user stream, joined by `; `, or is `none` if there are no streams. `last_ticks` gives the
+    The text has one part per user stream, joined by `; `, or is `none` if there are no streams. `last_ticks` gives the
     time of the last clock tick from each stream's symbol partition.
     """
     parts = [_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items()]
@@ -167,7 +167,10 @@ def operator_news(record: NewsDelivered, participant: str) -> Message:
 
 
 def halt_news(symbol: str, reason: str) -> Message:
-    """Build the News with the reason for a halt. It follows the SecurityStatus(f), which has no Text(58) in FIX 4.2."""
+    """Build the News with the reason for a halt.
+
+    The reason needs a message of its own, because SecurityStatus(f) has no Text(58) in FIX 4.2.
+    """
     return _free_text_news("HALT_REASON", f"{symbol} {reason}")
 
 
@@ -223,7 +226,10 @@ def never_sent_news(lost: LostRange) -> Message:
 
 
 def journal_lost_news() -> Message:
-    """Build the News which warns that unacknowledged messages cannot be repeated, because the journal lost them."""
+    """Build the News which warns that messages may be missing after a sequence reset.
+
+    Unacknowledged messages are normally repeated after a reset, but the journal has lost them.
+    """
     return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
 
 

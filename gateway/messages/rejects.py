@@ -274,8 +274,8 @@ class RejectMapping(NamedTuple):
     `ord_rej_reason` is tag 103 for an order, and `cxl_rej_reason` is tag 102 for a cancel or replace. Each is None if
     the reason does not apply to that request.
 
-    The member API shows `sentence` with the FIX field names replaced by its own. Where that is not enough,
-    `api_sentence` is set and is shown instead.
+    The member API shows `sentence` too, after replacing the FIX field names by the API's names. If the result would not
+    suit the API, `api_sentence` is set and is shown instead.
     """
 
     ord_rej_reason: int | None
@@ -359,8 +359,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "a rule or a command of the sandbox rejected the request",
         "This occurs only in `ordinal sandbox`, whose rules can choose another reason and text.",
     ),
-    # CxlRejReason(102) is Other, because the order may be open under its correct symbol. With 0 or 1, clients would
-    # treat it as closed.
+    # CxlRejReason(102) is Other, because the order may still be open under its correct symbol. With 0 (Too late to
+    # cancel) or 1 (Unknown order), clients would treat the order as closed.
     RejectReason.UNKNOWN_SYMBOL: RejectMapping(
         1, OTHER, "Symbol(55) is not listed on this venue", "Use a symbol that the venue trades."
     ),
@@ -491,7 +491,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the order is no longer open",
         "No action is needed. OrdStatus(39) gives the final state, which has already been reported.",
     ),
-    # CxlRejReason(102) is Other, because the order is still open. With 0 or 1, clients would treat it as closed.
+    # CxlRejReason(102) is Other, because the order is still open. With 0 (Too late to cancel) or 1 (Unknown order),
+    # clients would treat the order as closed.
     RejectReason.SUPERSEDED_CL_ORD_ID: RejectMapping(
         None,
         OTHER,

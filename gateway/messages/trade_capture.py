@@ -95,7 +95,8 @@ class TradeRequest(NamedTuple):
     def matches(self, fill: Fill | FillAmended) -> bool:
         """Whether a fill, bust or correction matches the filters. The caller must check `symbol_partition`.
 
-        A bust or correction is matched by its own time and ExecID, but by the trade ID of the original trade.
+        For a bust or correction, the filters by time and by ExecID apply to the bust or correction itself. A filter by
+        trade ID applies to the original trade.
         """
         cause = fill.trade_cause if type(fill) is FillAmended and self.number is not None else fill.cause
         return (
@@ -125,7 +126,7 @@ def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | Tra
     request = identify_request(fields)
     if request.request_type not in (b"0", b"1"):
         return TradeRejectReason.UNSUPPORTED_TRADE_REQUEST_TYPE
-    # Ignoring a filter would return trades that the client did not request.
+    # Reject an unknown tag. It may be a filter, and ignoring that would return trades that were not requested.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):
         return TradeRejectReason.UNSUPPORTED_CRITERION
     if Tag.NO_DATES in fields:
@@ -156,7 +157,7 @@ def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[Utc
             return None
         span = dates.find_span(begin) if tag == Tag.TRADE_DATE else (begin, begin + TIMESTAMP_UNITS[len(value)])
         if tag == Tag.TRANSACT_TIME and previous == Tag.TRADE_DATE:
-            spans[-1] = span  # the time narrows the date in the same entry
+            spans[-1] = span  # this entry has both a date and a time; the time is more exact
         else:
             spans.append(span)
         previous = tag

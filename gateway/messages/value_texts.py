@@ -16,7 +16,7 @@ from gateway.fix.dictionary.tags import Tag
 from gateway.messages.dictionary.echo import ECHOED_TERMS
 
 AVG_PX_DECIMALS: Final = 8
-"""The number of decimals to which AvgPx(6) is rounded, half up. A tick size with more decimals raises it."""
+"""The number of decimals to which AvgPx(6) is rounded, half up. If the tick size has more decimals, those apply."""
 
 ORDER_TYPE_CODES: Final = {int(it): "K" if it is OrderType.MARKET_TO_LIMIT else str(int(it)) for it in OrderType}
 """OrdType(40) for each OrderType."""
@@ -70,7 +70,8 @@ class UnitTexts:
         text = f"{format_optional(Tag.ACCOUNT, account)}55={symbol}\x0154={side}\x0140={code}\x0159={time_in_force}\x01"
         if options is not None:
             text = _append_echo(text + self._format_options(options), options.echo)
-        # WorkingIndicator(636)=N marks an untriggered stop. Once triggered, the order has another order type.
+        # WorkingIndicator(636)=N marks an untriggered stop. The order type is enough to tell, because a triggered stop
+        # gets another order type.
         return f"{text}636=N\x01" if order_type in _STOP_TYPES else text
 
     def _format_options(self, options: OrderOptions) -> str:
@@ -87,7 +88,7 @@ class UnitTexts:
 
 
 def _append_echo(text: str, echo: bytes) -> str:
-    """Append the echoed fields. If one is in ECHOED_TERMS, remove the venue's own field with that tag."""
+    """Append the echoed fields. An echoed tag of ECHOED_TERMS replaces the venue's own field with that tag."""
     for tag in _ECHOED_TERM.findall(b"\x01" + echo):
         text = re.sub(f"\x01{tag.decode()}=[^\x01]*", "", text)
     return text + echo.decode("latin-1")
@@ -141,8 +142,8 @@ def join_symbols(symbols: Iterable[str]) -> str:
 class TradeDates:
     """Converts times to TradeDate(75): the trading day on which a time falls.
 
-    Each symbol partition has its own copy of the calendar, and the oldest partition's copy is used. A calendar change
-    never affects earlier times, so a resend has the TradeDate of the original (decision 82).
+    Each symbol partition has its own copy of the calendar. This class uses the copy of the oldest partition. A calendar
+    change never affects earlier times, so a resent report has the same TradeDate as the original (decision 82).
     """
 
     __slots__ = ("_calendar", "_calendars", "_end", "_start", "_text")

@@ -76,7 +76,7 @@ class _VenuePolicy:
     def validate_undefined_tag(
         self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
     ) -> SessionRejectReason | None:
-        """Return any reason to reject an undefined tag. Custom tags in an order are left to the allow-list."""
+        """Return any reason to reject an undefined tag. Custom tags in an order pass, and are checked later."""
         return validate_extra_tag(dictionary.begin_string, msg_type, tag)
 
     def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
@@ -89,7 +89,8 @@ class _VenuePolicy:
             return describe_invalid_option("CancelOnDisconnect", Tag.CANCEL_ON_DISCONNECT, fields, "Y or N")
         if first is None:
             return None
-        if Tag.NEW_PASSWORD in fields:  # a mid-session Logon is not authenticated
+        # Allow no password change in mid-session, because such a Logon is not authenticated.
+        if Tag.NEW_PASSWORD in fields:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format(detail="connect again to change it")
         if fields.get(Tag.CANCEL_ON_DISCONNECT) not in (None, first.get(Tag.CANCEL_ON_DISCONNECT)):
             allowed = "the value in the first Logon of the connection"

@@ -82,7 +82,7 @@ def parse_unsigned(text: bytes, digits: int) -> int:
 
 MILLISECOND_DECIMALS = 3
 MICROSECOND_DECIMALS = 6
-"""Timestamp precisions, in decimals of a second."""
+"""The number of decimals of a second in a timestamp with millisecond or microsecond precision."""
 
 _TIMESTAMP_CACHE_SECONDS = 1_024
 _seconds_of_text: dict[bytes, UtcSeconds] = {}

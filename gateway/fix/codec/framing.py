@@ -101,13 +101,13 @@ class Framing:
         self.begin_string = begin_string
         self.garbled = 0
         self.garbled_frames: list[bytes] | None = None
-        """An optional list that collects the received bytes of each garbled frame. `garbled_messages` bounds it."""
+        """An optional list that collects the bytes of each garbled frame, up to the limit `garbled_messages`."""
         self.on_garbled: Callable[[str], None] | None = None
-        """An optional callback that is told why each garbled message is garbled, in a text for the operator."""
+        """An optional callback for each garbled message. It receives an explanation of the fault, for the operator."""
         self.public_password: bytes | None = None
-        """A password that is not secret, such as a demo's. See `explain_garbled`."""
+        """A password that is not secret, such as a demo's. `explain_garbled` need not protect it."""
         self._early_fault = ""
-        """The fault that `on_garbled` was already given for the incomplete frame, so that it is not reported twice."""
+        """The fault of the incomplete frame, if `on_garbled` has already received it. This prevents a second report."""
         self.failure: Reason | None = None
         self._prefix = b"8=" + begin_string + b"\x019="
         self._message_bytes = message_bytes
@@ -229,8 +229,8 @@ class Framing:
     def _report_early_trailer(self) -> None:
         """Tell `on_garbled` if the incomplete frame already has a CheckSum, which means that BodyLength is too large.
 
-        The sender may never send the missing bytes, so the fault is reported at once. The frame is counted as garbled
-        only if more input arrives.
+        The parser would wait for the missing bytes, but the sender may never send any. So the fault is reported at
+        once. The frame is counted as garbled only later, if more input arrives.
         """
         if self.on_garbled is not None and not self._early_fault and has_trailer(self._buffer[self._at :]):
             self._early_fault = self.explain_unread()
@@ -271,8 +271,8 @@ class Framing:
             elif candidate is None:
                 self._missing_bytes = 1
                 break
-            # A garbled frame's BodyLength is unreliable, so resume the search at the next byte to avoid skipping valid
-            # frames (FIX 4.4 vol. 2, garbled messages).
+            # The frame is garbled. Resume the search at its second byte, and not at its end: its BodyLength may be
+            # wrong, and could make us skip valid frames (FIX 4.4 vol. 2, garbled messages).
             self.count_garbled(self.explain_unread())
             self._at = at + 1
             self._in_garbage = True
@@ -388,7 +388,8 @@ class FrameEncoder:
         self, msg_type: bytes, msg_seq_num: int, sending_time: UtcNs, body: bytes, original_sending_time: UtcNs
     ) -> bytes:
         """Encode a resend with PossDupFlag(43)=Y and OrigSendingTime(122) (FIX 4.4 vol. 2, possible duplicates)."""
-        # Engines reject an OrigSendingTime after SendingTime, which a clock step or a failover could produce.
+        # Limit OrigSendingTime to SendingTime, because engines reject a later one. The original time can be later after
+        # a clock step, or a failover to another host.
         header = b"43=Y\x01122=%b\x01" % _format_time(min(original_sending_time, sending_time), self._decimals)
         return self.frame(msg_type, msg_seq_num, sending_time, header + body)
 
@@ -408,7 +409,8 @@ class FrameEncoder:
         return self._prefixes[length]
 
 
-@lru_cache(maxsize=4)  # reports from one block of the log go to all sessions with the same SendingTime
+# Cached, because the reports from one block of the log go to all sessions with the same SendingTime.
+@lru_cache(maxsize=4)
 def _format_time(nanoseconds: UtcNs, decimals: int) -> bytes:
     text = timestamp_text(nanoseconds)
     return text if decimals == MICROSECOND_DECIMALS else text[: decimals - MICROSECOND_DECIMALS].rstrip(b".")

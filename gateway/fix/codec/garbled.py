@@ -48,8 +48,8 @@ def has_trailer(data: bytes) -> bool:
 def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
     """Return the first fault of the garbled frame at the start of `data`. Other frames may follow it.
 
-    The text withholds the correct CheckSum if the frame has a password, unless that is `public_password`, which is not
-    secret.
+    If the frame has a password, the text withholds the correct CheckSum, which would give a clue to the password. A
+    password that equals `public_password` is not secret, and is exempt from this.
     """
     data, is_cut = data[:_EXAMINED_BYTES], len(data) > _EXAMINED_BYTES
     if data.startswith(TLS_HANDSHAKE):

@@ -50,9 +50,10 @@ class Layout(msgspec.Struct, frozen=True):
 class Layouts:
     """The layouts that have been learned from one session's peer.
 
-    `fixed` holds the header fields whose value is compiled into every layout, such as TargetCompID(56). The value of a
-    tag in `value_dependent_tags` is compiled in too, so the layout matches only messages with the value that was
-    learned.
+    A layout normally matches any valid value of each tag. There are two exceptions:
+
+    - `fixed` holds header fields that must have the given value, such as TargetCompID(56).
+    - A tag in `value_dependent_tags` must have the same value as in the message from which the layout was learned.
     """
 
     __slots__ = ("_begin", "_counts", "_dictionary", "_fixed", "_value_dependent_tags", "learned")
@@ -89,7 +90,8 @@ class Layouts:
             self._counts.clear()
 
     def _is_learned(self, tags: tuple[bytes, ...]) -> bool:
-        # A message with a known layout may still be parsed field by field, for example during a gap.
+        # This check avoids learning a layout twice. A message with a known layout can still be parsed field by field,
+        # and so be counted again, for example during a sequence gap.
         return any((layout.msg_type, *layout.tags) == tags for layout in self.learned)
 
     def _learn(self, fields: Fields) -> None:
@@ -109,7 +111,7 @@ class Layouts:
                 patterns.append(field.pattern.pattern if field and field.pattern else _ANY_VALUE)
             if field and field.type == TIMESTAMP:
                 if timestamp_tag != Tag.SENDING_TIME:
-                    return  # the fast path checks only one timestamp in the body
+                    return  # Do not learn a layout with two timestamps in its body: the fast path checks only one.
                 timestamp_tag = tag
         parts = [b"%b=(%b)\x01" % part for part in zip(tags, patterns, strict=True)]
         self.learned.append(_compile(self._begin + b"".join(parts), msg_type, tags, timestamp_tag))

@@ -42,7 +42,11 @@ def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
 
 
 def _has_only_plain_tags(fields: Fields, dictionary: DataDictionary) -> bool:
-    """Return whether the dictionary has no message definitions, and each tag is valid and not a group or data field."""
+    """Return whether the fast path may accept tags that the dictionary does not know.
+
+    It may if the dictionary has no message definitions, and each tag is a valid number that starts neither a group nor
+    a data field.
+    """
     return (
         not dictionary.messages
         and Tag.MSG_TYPE in fields
@@ -71,9 +75,9 @@ def _read_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
         try:
             at = _add_field(body, at, fields, groups, data_tags)
         except _InvalidFieldError as error:
-            # Report the first violation, but keep parsing to find MsgSeqNum(34). A later violation that garbles the
-            # message replaces the first. The exception is after a wrong data length, when the later "fields" may really
-            # be the contents of the data field.
+            # Keep the first violation, but go on parsing to find MsgSeqNum(34), which the Reject needs. A later
+            # violation replaces the first if it makes the message garbled. But it does not replace a wrong data length,
+            # because the "fields" after a wrong length may really be the contents of the data field.
             found = FieldViolation(error.reject_reason, error.tag, error.detail, fields)
             if violation is None or (error.reject_reason is None and violation.tag not in data_tags):
                 violation = found

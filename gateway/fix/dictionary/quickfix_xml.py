@@ -99,7 +99,10 @@ class _DictionaryFile:
             self._add_field(element)
         self._components = {self.read_attribute(it, "name"): it for it in root.iterfind("components/component")}
         self._expanded: dict[str, _Members | None] = {}
-        """A cache of expanded components, by name. The value is None during the expansion, which detects a cycle."""
+        """A cache of expanded components, by name.
+
+        The value is None while a component is being expanded. Finding None therefore shows that it contains itself.
+        """
 
     def error(self, problem: str) -> DictionaryError:
         """Return an error that names this file."""

@@ -16,11 +16,15 @@ ACK_REQUEST_PREFIX = b"TEST-"
 _MAX_OPEN_REQUESTS = 128
 """The number of unanswered TestRequests that are remembered, so that a slow peer's late answer still counts."""
 _EARLY_INTERVAL_NS = 5 * SECOND_NS
-"""The minimum time from any request to the next early request. Each request costs two records in the journal."""
-_USUAL_HEART_BT_INT_S = 30
-"""The usual HeartBtInt(108), in seconds. Early requests wait twice as long if a peer's is twice this, and so on.
+"""The minimum time from one request for an acknowledgement to the next early request (see AckTracker).
 
-A peer that chooses a long interval, such as a test script, wants few session messages.
+It limits the load on the journal, in which each request costs two records.
+"""
+_USUAL_HEART_BT_INT_S = 30
+"""The usual HeartBtInt(108), in seconds. For a peer with a multiple of it, early requests wait that much longer.
+
+For example, a HeartBtInt of 90 triples the wait. A peer that chooses a long interval, such as a test script, wants few
+session messages.
 """
 
 
@@ -58,9 +62,9 @@ class AckTracker:
     def on_connected(self) -> None:
         """Discard the previous connection's outstanding TestRequests."""
         self.request_at: DeadlineNs = 0
-        """When the next regular request is due, or 0 for never."""
+        """When the next regular TestRequest for an acknowledgement is due, or 0 for never."""
         self.early_request_at: DeadlineNs = 0
-        """When an early request is due, or 0 for never."""
+        """When the early TestRequest that follows a report is due, or 0 for never."""
         self.may_ask_early = self._early_delay_ns > 0
         """Whether an early request may be scheduled: none is scheduled yet, and no request is unanswered."""
         self._pause_until: DeadlineNs = 0
@@ -98,7 +102,7 @@ class AckTracker:
         return test_req_id
 
     def on_answer(self, test_req_id: bytes, last_application: int) -> None:
-        """Handle the TestReqID(112) of a Heartbeat. It answers that request and all earlier requests."""
+        """Handle a Heartbeat's TestReqID(112). The request with that ID, and all earlier ones, count as answered."""
         if answered := self._requests.get(test_req_id):
             self._requests = {name: number for name, number in self._requests.items() if number > answered}
             self.acknowledge(answered)

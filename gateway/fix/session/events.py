@@ -52,9 +52,9 @@ class LoggedOut(NamedTuple):
 class ResendRequested(NamedTuple):
     """The peer requested a resend. Serve the ranges from `next_resend` until it returns None.
 
-    `has_crossed_reject` means that we had already sent a Reject(3), which the peer reads while its gap is open. Some
-    engines then count the Reject in place of a missing message. The driver must therefore also send all unacknowledged
-    messages again, with PossResend(97)=Y (decision 28).
+    `has_crossed_reject` means that we sent a Reject(3) before this request arrived, so the peer reads the Reject while
+    it still lacks earlier messages. Some engines then count the Reject in place of a missing message, and lose that
+    message. The driver must therefore also send all unacknowledged messages again, with PossResend(97)=Y (decision 28).
     """
 
     begin: int
@@ -120,9 +120,9 @@ class MessageReceived(NamedTuple):
 
 
 class MessageQueued(NamedTuple):
-    """A message arrived with a MsgSeqNum that is too high, and waits for the gap. Emitted only with `report_gaps`.
+    """A message has a MsgSeqNum that is too high, and is queued until the gap before it is filled.
 
-    The message is discarded if the queue is full, or at a disconnect.
+    The message is discarded if the queue is full, or at a disconnect. Emitted only with `report_gaps`.
     """
 
     sequence_index: int
@@ -157,7 +157,10 @@ class SeqNumTooLow(NamedTuple):
 
 
 class GarbledResend(NamedTuple):
-    """A resent message had a wrong BodyLength or CheckSum, but consumed its MsgSeqNum. Only with `report_gaps`."""
+    """A resent message had a wrong BodyLength or CheckSum. It was skipped, and is not requested again.
+
+    Emitted only with `report_gaps`.
+    """
 
     msg_seq_num: int
     frame: bytes

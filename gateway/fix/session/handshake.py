@@ -36,7 +36,7 @@ HEART_BT_INT_MIN_S = 1
 LOGOUT_TIMEOUT_S = 2
 """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
 _LONGEST_LOGOUT_S = 60
-"""The time after our Logout, in seconds, beyond which `extend_logout` gives a slow peer no further extension."""
+"""How long after our Logout, in seconds, `extend_logout` may still extend the timeout for a slow peer."""
 _LOGON_HEADER = {
     Tag.SENDER_COMP_ID: "SenderCompID(49)",
     Tag.TARGET_COMP_ID: "TargetCompID(56)",
@@ -72,8 +72,9 @@ class UnidentifiedConnection:
         self.framing.receive(data)
         body = self.framing.next_frame()
         if self._faults:
-            # A session skips garbled input, but here it closes the connection. Otherwise a web page could make a
-            # browser log on, by putting a Logon in the body of an HTTP request.
+            # Close the connection on garbled input, although a logged-on session would skip it. A web page can make a
+            # browser send an HTTP request with a Logon in its body. If the HTTP headers were skipped as garbled, that
+            # Logon would be accepted.
             self.close_reason = SessionRejectReason.NO_LOGON.format(detail=self._faults[0])
         elif self.framing.failure:
             self.close_reason = self.framing.failure
@@ -235,11 +236,12 @@ class Handshake:
     def reject(self, reason: Reason, now: Instant, has_backlog: bool = False) -> None:
         """Reject the pending Logon and close the connection, with a Logout if that is safe.
 
-        A peer that may have missed messages could count the Logout in place of one of them (decision 28). The driver
-        would then have to repeat those messages, and anyone could cause that with a wrong password. Such a peer
-        therefore gets the Logout only if the reason is in LOGOUT_REQUIRED, or if its Logon resets the sequence numbers.
+        A Logout is unsafe if the peer may have missed messages, because its engine could count the Logout in place of
+        one of them (decision 28). The driver would then have to repeat those messages, and anyone could force that by
+        sending a wrong password. Such a peer therefore gets the Logout only if the reason is in LOGOUT_REQUIRED, or if
+        its Logon resets the sequence numbers.
 
-        `has_backlog` means that the driver has undelivered messages for the peer. That counts as missed messages too.
+        `has_backlog` means that the driver has undelivered messages for the peer. They count as missed messages too.
         """
         state = self._state
         if state.phase is not SessionPhase.LOGON_RECEIVED:
@@ -260,8 +262,8 @@ class Handshake:
         If we have reset the sequence numbers, the peer may not know yet and log on with its old numbers. The reply then
         has ResetSeqNumFlag(141)=Y, and the peer's Logon consumes no sequence number.
 
-        The MsgSeqNum of that Logon is kept in `old_logons_from`. The peer's old numbers only rise, so a later Logon
-        with a lower MsgSeqNum proves that the peer has applied the reset, even if we received none of its messages in
+        The MsgSeqNum of such a Logon, say 500, is kept in `old_logons_from`. The peer's old numbers only rise. So a
+        later Logon below 500 proves that the peer has applied the reset, even if none of its messages has arrived in
         between.
         """
         state, fields = self._state, logon.fields
@@ -290,7 +292,9 @@ class Handshake:
             state.schedule_ack_request(now)
             state.schedule_early_request(now)
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
-        if peer_expects > 0 and not reset:  # NextExpectedMsgSeqNum(789) replaces a ResendRequest in both directions
+        # The peer uses NextExpectedMsgSeqNum(789), so neither side sends a ResendRequest. Resend what the peer lacks,
+        # and wait for it to resend what we lack.
+        if peer_expects > 0 and not reset:
             if peer_expects < reply_seq_num:
                 state.queue_resend(peer_expects, reply_seq_num)
             state.gap.start_request(state.next_in, now.monotonic)
@@ -383,8 +387,9 @@ class Handshake:
         state = self._state
         state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
         state.outbound_gap.has_peer_logged_out = True
-        # A peer that logs out because of a wrong MsgSeqNum has not accepted our messages. Only Text(58) shows this. The
-        # standard suggests the text "MsgSeqNum too low, expecting X but received Y".
+        # Ask for a last acknowledgement, unless the peer logs out because of a wrong MsgSeqNum. In that case it has not
+        # accepted our messages. Only Text(58) shows the reason, for which the standard suggests "MsgSeqNum too low,
+        # expecting X but received Y".
         is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
         if is_in_order:
             self._request_last_ack(now)

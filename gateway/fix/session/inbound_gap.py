@@ -71,7 +71,8 @@ class InboundGap:
         self.request_seq_num = 0
         """MsgSeqNum(34) of our outstanding ResendRequest.
 
-        It is 0 if the request has not been sent, or if our own gap fill may have made the peer skip it.
+        It is 0 if the request has not been sent yet. It also returns to 0 if one of our gap fills covers the request's
+        MsgSeqNum, because the peer may then drop the request.
         """
         self.recent_requests: deque[int] = deque(maxlen=_RECENT_REQUESTS)
         """MsgSeqNum(34) of the latest ResendRequests that were sent."""
@@ -80,7 +81,7 @@ class InboundGap:
         self.is_request_deferred = False
         """Whether the ResendRequest is delayed briefly, because the peer may resend a garbled message unprompted."""
         self.progress_at = MonotonicNs(0)
-        """When the request was sent or the gap last shrank."""
+        """When our ResendRequest was sent, or when the gap last shrank. The request's timeout runs from this time."""
 
     def enqueue(self, msg_seq_num: int, message: InboundMessage) -> None:
         """Queue a message. If the queue is full, drop the message; it is requested again later."""
@@ -138,12 +139,12 @@ class InboundGap:
     def was_requested(self, msg_seq_num: int) -> bool:
         """Whether our ResendRequests covered this MsgSeqNum.
 
-        Open-ended requests also cover messages that were already queued.
+        A request with EndSeqNo(16)=0 has no upper limit, so it also covers the messages that we had already queued.
         """
         return self._requested_from <= msg_seq_num <= self._highest_queued
 
     def is_duplicate(self, msg_seq_num: int, fields: Fields) -> bool:
-        """Whether an identical message was queued and then processed during the last gap."""
+        """Whether this is an exact copy of a message that waited behind the latest gap, and has been processed."""
         return self._processed_digests.get(msg_seq_num) == _digest(fields)
 
 

@@ -40,20 +40,23 @@ class OutboundGap:
 
     def __init__(self, acks: AckTracker, resends: Resends, first_seq_num: int, last_application: int) -> None:
         self.has_peer_logged_out = False
-        """Whether the peer has sent a Logout. A Logout without an earlier ResendRequest shows that it has no gap.
+        """Whether the peer has sent a Logout. If it sent no ResendRequest before, this shows that it has no gap.
 
-        A peer that finds a gap at Logon sends its ResendRequest before any Logout. Other messages prove nothing:
-        another thread of the peer's program can send an order before the engine sends the ResendRequest.
+        A peer that finds a gap at Logon always sends its ResendRequest before a Logout. An order would not show the
+        same, because another thread of the peer's program can send it ahead of the ResendRequest.
         """
         self.peer_logout_covers = 0
-        """The last MsgSeqNum that the peer's Logout implies it has received; 0 unless `trust_logout` applies."""
+        """The last MsgSeqNum that the peer's Logout is taken to acknowledge. It stays 0 without `trust_logout`."""
         self.has_unserved_request = False
         """Whether the peer sent a ResendRequest that will not be served, because the connection is ending.
 
         That happens if the request follows the exchange of Logouts, or has a wrong CompID or SendingTime.
         """
         self.may_be_miscounted = False
-        """Whether we have sent a Logout or a Reject. While this is False, `is_delivery_in_doubt` is False too."""
+        """Whether we have sent a Logout or a Reject, which the peer could count in place of a missing message.
+
+        Only then can `is_delivery_in_doubt` be true.
+        """
         self._logout_seq_num = 0
         """The MsgSeqNum of our Logout; 0 until it is written."""
         self._acks = acks
@@ -67,7 +70,7 @@ class OutboundGap:
         self._has_request_crossed_logout = False
         """Whether a ResendRequest arrived after we sent our Logout. The peer then reads the Logout during its gap."""
         self._last_before_reject = 0
-        """The MsgSeqNum of the last application message before any Reject that we have sent; 0 if there is none."""
+        """The MsgSeqNum of the last application message before our newest Reject; 0 if there is none."""
         self._withheld: tuple[int, int] | None = None
         """The first and last MsgSeqNum of the Rejects that are held back until the peer has filled its gap."""
 
@@ -75,13 +78,15 @@ class OutboundGap:
     def position(self) -> PeerPosition:
         """Whether the peer will have a sequence gap when it reads our next message."""
         acked = self._acks.acked_seq_num
-        # Some engines request a large gap in chunks. If the requests so far stop short of the last message from before
-        # the Logon, expect another request, unless the peer has acknowledged this connection's Logon.
+        # Some engines request a large gap in chunks. So expect another request if the requests so far have not reached
+        # the last message that we sent before this connection. But a peer that has acknowledged this connection's Logon
+        # has all earlier messages, and will not ask again.
         is_between_chunks = 0 < self._requested_until < self._last_before_logon and acked < self._first_seq_num
         if self._resends.active or is_between_chunks or self.has_unserved_request:
             return PeerPosition.BEHIND
         if self._requested_until:
-            # Most engines queue the messages that arrive during a gap, but some discard them and ask again.
+            # While the peer had its gap, we may have sent messages beyond the range that it requested. Most engines
+            # queue those messages, but some discard them and request them later.
             may_ask = max(acked, self._requested_until) < self._last_before_request
         else:
             may_ask = not self.has_peer_logged_out and acked < self._last_before_logon
@@ -125,8 +130,9 @@ class OutboundGap:
     def on_reject_written(self, msg_seq_num: int, last_application: int) -> None:
         """Note that we have sent a Reject.
 
-        Even a Reject in sequence can lose an earlier message. When QuickFIX disconnects, it discards its unprocessed
-        input, but still advances its expected MsgSeqNum for each Reject in that input.
+        A Reject can make the peer lose an earlier message even if it has no gap. When QuickFIX disconnects, it discards
+        its unprocessed input, but still adds one to its expected MsgSeqNum for each Reject in that input. After the
+        next Logon, it therefore does not request the first message that it discarded.
         """
         self.may_be_miscounted = True
         self._last_before_reject = max(self._last_before_reject, min(last_application, msg_seq_num - 1))

@@ -26,7 +26,7 @@ _CONFIRM_STEP_NS = SECOND_NS
 _RESOLUTION_NS = SECOND_NS
 """The error that is tolerated in a SendingTime.
 
-It may have only whole seconds, and the threads of an engine may stamp their messages out of order.
+A SendingTime may have only whole seconds, and the threads of an engine may stamp their messages out of order.
 """
 _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
 """The TestReqID(112) of a clock check. Its number is when we sent the request, in milliseconds since the Logon."""
@@ -35,8 +35,8 @@ _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
 class _Step(NamedTuple):
     """A suspected backward step of the peer's clock.
 
-    SendingTime fell from `from_time`, which would raise the offset by `size_ns`. The step is applied at `confirm_at`,
-    unless SendingTime has recovered by then.
+    `from_time` is the latest SendingTime before the step, and `size_ns` is the size of the step. That size is added to
+    the offset at `confirm_at`, unless SendingTime has jumped forward again by then.
     """
 
     confirm_at: DeadlineNs
@@ -71,8 +71,8 @@ class PeerClock:
         offset_ns = now.monotonic - sending_time
         before_ns, self._own_offset_ns = self._own_offset_ns, now.monotonic - now.wall
         if (own_step_ns := self._own_offset_ns - before_ns) > _RESOLUTION_NS and self._offset_ns is not None:
-            # Our own clock was stepped back. Assume that the peer's was too, because it may run on this host. If that
-            # is wrong, the peer's next undelayed message lowers the offset again.
+            # Our own clock was stepped back. The peer may run on this host and share the clock, so raise the offset by
+            # the same step. If the peer's clock did not step, its next undelayed message lowers the offset again.
             self._offset_ns += own_step_ns
             self._latest -= own_step_ns
         if sending_time > self._latest:
@@ -92,7 +92,7 @@ class PeerClock:
         return delay_ns
 
     def _follow_step(self, step: _Step, sending_time: UtcNs, now: Instant) -> None:
-        """Dismiss a suspected step if SendingTime has recovered, or else apply it once its time has come.
+        """Dismiss a suspected step if SendingTime has jumped forward again. Otherwise apply it at `confirm_at`.
 
         The offset grows only by the size of the step. Messages that were already delayed thus still count as delayed.
         """
@@ -113,7 +113,8 @@ class PeerClock:
         """Correct the offset if a Heartbeat answers one of our requests."""
         if self._offset_ns is not None and (match := _TEST_REQ_ID.fullmatch(test_req_id)):
             asked_at = self._connected_at + int(match[1]) * MILLISECOND_NS
-            if asked_at <= self._next_request_at - _ASK_AGAIN_NS:  # ignore a time later than our last request
+            # The peer could have made up the TestReqID, so ignore a time that is later than our last request.
+            if asked_at <= self._next_request_at - _ASK_AGAIN_NS:
                 self._offset_ns, self._step = max(self._offset_ns, asked_at - sending_time), None
 
     def is_only_delayed(self, sending_time: UtcNs, max_skew_ns: int, now: Instant) -> bool:

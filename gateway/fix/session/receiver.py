@@ -79,7 +79,10 @@ class MessageReceiver:
         fixed = {Tag.TARGET_COMP_ID: settings.sender_comp_id}
         self._layouts = Layouts(settings.dictionary, fixed, settings.policy.value_dependent_tags)
         self._garbled_before = 0
-        """The count of garbled messages that have been dealt with: they left no gap, or their gap was requested."""
+        """The value of `garbled` when the input was last in sequence, or when the last gap was found.
+
+        If `garbled` is higher at a new gap, a garbled message has probably caused that gap.
+        """
 
     @property
     def garbled(self) -> int:
@@ -175,7 +178,10 @@ class MessageReceiver:
                 self._garbled_before = framing.garbled
 
     def _on_garbled(self, frame: bytes, now: Instant) -> None:
-        """Skip the expected message if its resend is garbled. Requesting it again would block the session forever."""
+        """Skip the expected message if even its resend is garbled.
+
+        Every further resend would probably be garbled too, so requesting it again would block the session forever.
+        """
         state = self._state
         if state.is_receiving and b"\x0143=Y\x01" in frame and re.search(b"\x0134=0*%d\x01" % state.next_in, frame):
             state.report_gap(GarbledResend(state.next_in, frame))
@@ -207,7 +213,8 @@ class MessageReceiver:
             self._sequence(msg_seq_num, message, now)
             self.process_gap(now)
             if state.next_in > expected and not state.gap.highest:
-                self._garbled_before = self.garbled  # any garbled message has been recovered
+                # The input is in sequence again, so earlier garbled messages have left no gap.
+                self._garbled_before = self.garbled
 
     def _on_message_after_logout(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
         """Handle a message that arrives after the exchange of Logouts.
@@ -278,7 +285,7 @@ class MessageReceiver:
                 state.report(message)
                 self._handshake.logout_and_close(SessionRejectReason.SESSION_RESET.format(), now)
                 return
-            if msg_seq_num == 2:  # the peer has applied our reset, and counted its Logon as message 1
+            if msg_seq_num == 2:  # The peer has applied any reset of ours, and has counted its own Logon as message 1.
                 state.old_logons_from = 0
             if msg_type == RESEND_REQUEST:
                 self._on_resend_request(msg_seq_num, message.fields, now)
@@ -286,7 +293,7 @@ class MessageReceiver:
         state.enqueue(msg_seq_num, message)
 
     def _on_seq_num_too_low(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
-        """Handle a MsgSeqNum that is too low. End the session, unless it is a duplicate, Logout or ResendRequest."""
+        """End the session for a MsgSeqNum that is too low, except in a duplicate, a Logout or a ResendRequest."""
         state = self._state
         if fields.get(Tag.POSS_DUP_FLAG) == b"Y":
             if violation := validate_poss_dup(msg_type, fields):
@@ -296,8 +303,9 @@ class MessageReceiver:
         elif msg_type == RESEND_REQUEST and self._validator.validate(InboundMessage(fields)) is None:
             self._on_resend_request(msg_seq_num, fields, now)
         elif msg_type == SEQUENCE_RESET and state.gap.was_requested(msg_seq_num):
-            pass  # some engines, such as asyncfix, omit 43=Y from gap fills
-        # After a garbled message, a peer may resend all later messages without 43=Y. Exact copies are ignored.
+            pass  # Ignore a duplicate gap fill that lacks 43=Y. Some engines, such as asyncfix, omit the flag.
+        # End the session, unless this is an exact copy of a processed message. After a garbled message, some peers
+        # resend all later messages without 43=Y.
         elif not state.gap.is_duplicate(msg_seq_num, fields):
             state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
             reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
@@ -306,7 +314,7 @@ class MessageReceiver:
     # Gap recovery.
 
     def process_gap(self, now: Instant) -> None:
-        """Process the queued messages that are now in sequence. Request any remaining gap, unless it is requested."""
+        """Process the queued messages that are now in sequence. If a gap remains, make sure that it is requested."""
         state, gap = self._state, self._state.gap
         while gap.highest and (message := gap.pop(state.next_in)):
             state.consume(message)
@@ -330,7 +338,7 @@ class MessageReceiver:
         return gap.progress_at + timeout_s * SECOND_NS
 
     def on_gap_timeout(self, now: Instant) -> None:
-        """Log the peer out if it has ignored our ResendRequest. If it may not have seen the request, send a new one."""
+        """Log the peer out for ignoring our ResendRequest, or send a new request if the peer may not have seen one."""
         if self._state.gap.request_seq_num:
             self._handshake.logout_and_close(SessionRejectReason.RESEND_UNANSWERED.format(self._state.next_in), now)
         else:
@@ -373,7 +381,8 @@ class MessageReceiver:
         elif msg_type == HEARTBEAT:
             test_req_id = fields.get(Tag.TEST_REQ_ID, b"")
             self._clock.on_heartbeat(test_req_id, parse_timestamp(fields[Tag.SENDING_TIME]))
-            self.measure_delay(fields[Tag.SENDING_TIME], now)  # detects a clock step before the next order does
+            # Measure Heartbeats too, so that a step of the peer's clock is noticed before it makes an order look late.
+            self.measure_delay(fields[Tag.SENDING_TIME], now)
         elif msg_type == TEST_REQUEST:
             self._writer.send(HEARTBEAT, encode_fields((Tag.TEST_REQ_ID, fields[Tag.TEST_REQ_ID])), now)
         elif msg_type == RESEND_REQUEST:
@@ -448,5 +457,5 @@ class MessageReceiver:
         rejected = self._writer.send_reject(msg_seq_num, violation, now)
         self._state.events.append(rejected)
         if violation.reject_reason in _FATAL_REJECTS and not self._state.is_closing:
-            self._handshake.begin_logout(None, now)  # the Reject carries the reason
+            self._handshake.begin_logout(None, now)  # the Logout needs no text, because the Reject has the reason
             self._state.close(rejected.text)

@@ -96,10 +96,11 @@ class Resends:
         self._open_end = end if open_ended else 0
 
     def on_resend_request_sent(self, msg_seq_num: int) -> None:
-        """Note our own ResendRequest. If it directly follows an open-ended range, extend the last gap fill over it.
+        """Note that we have sent a ResendRequest, so that the resend in progress can gap-fill its MsgSeqNum too.
 
-        This works around QuickFIX. When it has a gap itself, it answers our ResendRequest but does not count that
-        MsgSeqNum as received. If our resend stopped short of that number, QuickFIX could wait for it forever.
+        This applies only if our request directly follows a range that the peer requested with EndSeqNo(16)=0. It works
+        around QuickFIX: when QuickFIX has a gap itself, it answers our ResendRequest but does not count that MsgSeqNum
+        as received. If our resend stopped short of that number, QuickFIX could wait for it forever.
         """
         if self._open_end == msg_seq_num - 1:
             self._open_end = msg_seq_num

@@ -39,7 +39,7 @@ from gateway.fix.session.validator import MessageValidator
 from gateway.fix.session.writer import MessageWriter
 
 _GRACE_NS = SECOND_NS * 6 // 5
-"""The silence that is tolerated for each second of HeartBtInt(108), which adds 20% for transmission.
+"""How long a peer may be silent for each second of HeartBtInt(108): 1.2 s, which allows 20% for transmission.
 
 With a HeartBtInt of 30, a silent peer gets a TestRequest after 36 s, and is disconnected after another 36 s.
 """
@@ -59,7 +59,7 @@ class HeartbeatTimer:
         self._state = state
         self._writer = writer
         self._test_request_at = MonotonicNs(-1)
-        """When we sent the first TestRequest of the peer's current silence. Ignored unless after `last_received`."""
+        """When we sent the first TestRequest to a silent peer. If `last_received` is later, the peer has responded."""
         self._probe_deadline: DeadlineNs = 0
         """The deadline for the reply to a probe; 0 if no probe is outstanding."""
 
@@ -98,7 +98,8 @@ class HeartbeatTimer:
         if state.last_received > self._probe_deadline - PROBE_TIMEOUT_S * SECOND_NS:
             self._probe_deadline = 0
         if state.resends.active and state.acks.request_at:
-            state.schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
+            # Postpone the request for an acknowledgement. The peer cannot give one until our resend is complete.
+            state.schedule_ack_request(now)
         if self._test_request_at > state.last_received and now.monotonic >= self._find_reply_deadline():
             return SessionRejectReason.PEER_SILENT.format(state.heart_bt_int)
         if 0 < self._probe_deadline <= now.monotonic:
@@ -492,9 +493,11 @@ class Session:
     def on_input_held(self, alive_at: MonotonicNs, now: Instant) -> None:
         """Adjust the timeouts while the driver delays input, so that the peer is not blamed for that delay.
 
-        Call this after `receive` and before `on_time`. The heartbeat timeout then runs from `alive_at`, the driver's
-        last sign that the peer is alive. Processing a queued message is no such sign, because the peer may have died
-        since sending it. The timeout of our ResendRequest restarts, because the resend may be waiting in the queue.
+        Call this after `receive` and before `on_time`. It changes two timeouts:
+
+        - The heartbeat timeout runs from `alive_at`, when the driver last saw a sign of life from the peer. It must not
+          run from when a delayed message was processed, because the peer may have died since sending that message.
+        - The timeout of our ResendRequest restarts, because the resent messages may be among the delayed input.
         """
         state = self._state
         state.last_received = alive_at

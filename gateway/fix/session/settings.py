@@ -33,12 +33,13 @@ class Limits:
     """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
     logon_timeout_s: int = 5
-    """Time allowed from connecting to a complete Logon, and again for our reply. The connection is then closed."""
+    """Time allowed for a new connection to send its Logon, and again for our reply. A timeout closes the connection."""
 
     probe_after_s: int = 5
-    """Idle time after which a connection may be probed.
+    """Idle time after which a connection may be probed, to find out whether it is dead.
 
-    If a second connection then tries to log on to the same session, the first must answer a TestRequest or be closed.
+    A probe is a TestRequest. It is sent when a second connection tries to log on to the same session. If the idle
+    connection does not answer, it is closed.
     """
 
     ack_delay_ms: int = 1_000
@@ -61,7 +62,10 @@ class SessionPolicy(Protocol):
     """An application's rules for inbound messages, where a data dictionary cannot express them."""
 
     value_dependent_tags: frozenset[bytes]
-    """The tags whose values affect the result of `create_message`. For all other tags, only their presence may."""
+    """The tags whose values can change the result of `create_message`.
+
+    For any other tag, the result may depend on whether the tag is present, but not on its value.
+    """
 
     def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
         """Return the reason to reject a Logon. For a mid-session Logon, `first` is the connection's first Logon."""
@@ -150,15 +154,17 @@ class SessionSettings:
     header_fields: Fields = field(default_factory=dict)
     """Extra header fields for every outbound message, such as SenderSubID(50).
 
-    If any are set, a reject does not mirror the routing fields of the rejected message.
+    If any are set, a reject does not mirror the routing fields of the rejected message, because a tag could then appear
+    twice.
     """
     resend_request_messages: int = 0
     """The maximum number of messages that one of our ResendRequests asks for. With 0, requests have EndSeqNo(16)=0."""
     complete_logon: Callable[[Fields], bytes] | None = None
     """An optional hook that adds fields to each outbound Logon, such as a signature.
 
-    It receives the Logon's header and session fields exactly as they will be sent, and returns encoded fields. These
-    are put before the body, so they may begin with header fields. An exception propagates to the driver.
+    The hook receives the Logon's header and session fields exactly as they will be sent, and returns encoded fields.
+    Those are inserted between the header and the body, so they may begin with header fields. An exception propagates to
+    the driver.
     """
     translate: Callable[[bytes, bytes], Message] | None = None
     """An optional hook that rewrites each outbound (MsgType, body). `drain_sent` still returns the original."""

@@ -115,7 +115,10 @@ RECEIVING_STATES = frozenset({SessionPhase.ESTABLISHED, SessionPhase.LOGOUT_SENT
 
 
 FIRST_OLD_LOGON: Final = 2
-"""The lowest MsgSeqNum of a Logon from a peer that has missed our sequence reset. After a reset, a Logon has 1."""
+"""The lowest MsgSeqNum with which a Logon shows that the peer has missed our sequence reset.
+
+A peer that has applied the reset logs on with MsgSeqNum 1.
+"""
 
 
 class SequenceState(NamedTuple):
@@ -180,7 +183,7 @@ class ProtocolState:
         self.last_report = numbers.last_application
         """The MsgSeqNum of the last application message that can be resent. Transient messages do not count."""
         self.old_logons_from = numbers.old_logons_from
-        """The lowest MsgSeqNum of a Logon that still uses the numbers from before our reset. See SequenceState."""
+        """After our sequence reset, a Logon with at least this MsgSeqNum is taken to use the old numbers; else 0."""
         early_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
         self.acks = AckTracker(numbers.acked_seq_num, early_delay_ms * MILLISECOND_NS)
         self.resends = Resends()
@@ -189,7 +192,7 @@ class ProtocolState:
         self.generation = 0
         """A counter that increases whenever the resends in progress are abandoned. See ResendRange."""
         self.phase = SessionPhase.DISCONNECTED
-        # These three follow from `phase`. They are stored because every read and write tests them.
+        # These three flags follow from `phase`. They are stored for speed, because every read and write tests them.
         self.is_established = self.is_receiving = self.is_closing = False
         self.close_reason = ""
         self.has_peer_left_in_order = False
@@ -329,7 +332,7 @@ class ProtocolState:
     def repeat_ack_request(self, now: Instant) -> None:
         """Schedule a repeat of the TestRequest just sent, if `ack_interval_s` is set.
 
-        The answer may never arrive, because the peer can replace it with a gap fill.
+        The first answer may never arrive. If we miss that Heartbeat, the peer gap-fills it instead of resending it.
         """
         if self._settings.ack_interval_s and self.has_unacked_messages:
             self.schedule_ack_request(now)

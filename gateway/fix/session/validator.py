@@ -94,7 +94,10 @@ class MessageValidator:
         return None
 
     def validate(self, message: InboundMessage) -> FieldViolation | None:
-        """Check everything but a message's MsgSeqNum. A Logout's body is not checked, so that it is always answered."""
+        """Check a message's header and body. `validate_origin` and the caller check the rest, such as the MsgSeqNum.
+
+        The body of a Logout is not checked, so that a Logout is always answered.
+        """
         fields = message.fields
         violation = message.violation or self.validate_header(fields)
         if violation is not None:
@@ -131,7 +134,8 @@ class MessageValidator:
         for tag in required:  # a bad required timestamp is reported first, even if it is in `ignored_tags`
             if definitions[tag].type == TIMESTAMP and whole_seconds(fields[tag]) < 0:
                 return _invalid_format(tag, fields)
-        # Values in administrative messages are checked where they are used. The parser has checked group counts.
+        # Skip the values of administrative messages, because the code that uses each value checks it. The loop also
+        # skips group counts, which the parser has checked.
         checks_values = msg_type not in ADMIN_MSG_TYPES
         in_body = False
         for tag, value in fields.items():

@@ -26,7 +26,10 @@ from gateway.fix.session.state import ProtocolState
 _REF_MSG_TYPE_BYTES = 8
 """The maximum length of a MsgType(35) that a Reject repeats in RefMsgType(372)."""
 _ACKNOWLEDGING_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
-"""The MsgTypes in which we may send LastMsgSeqNumProcessed(369). They are never resent, so it cannot go stale."""
+"""The MsgTypes in which we may send LastMsgSeqNumProcessed(369).
+
+These messages are never resent, so the peer never receives an outdated value.
+"""
 _RESENDABLE_TYPES = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
 """The session-level MsgTypes that are resent instead of gap-filled.
 
@@ -170,7 +173,8 @@ class MessageWriter:
         self._state.schedule_early_request(now)
 
     def _encode_routing(self, fields: Fields) -> bytes:
-        return b"" if self._settings.header_fields else encode_reply_routing(fields)  # or a tag could appear twice
+        # Do not mirror the routing fields if the session has its own header fields: a tag could then appear twice.
+        return b"" if self._settings.header_fields else encode_reply_routing(fields)
 
     def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
         if gap_fill is None:
@@ -179,9 +183,9 @@ class MessageWriter:
         if begin <= gap.request_seq_num < gap_fill.new_seq_no:
             gap.request_seq_num = 0  # this gap fill covers our ResendRequest, so the peer may drop the request
         if begin == self._last_resent + 1:
-            # Split the gap fill at each of our own ResendRequests, to work around QuickFIX. After a resent message,
-            # QuickFIX processes the messages that it has queued, such as our Logon. It never queues a ResendRequest, so
-            # it stops at that MsgSeqNum. It would then ignore a gap fill that begins at a lower number.
+            # Start a new gap fill at each of our own ResendRequests, to work around QuickFIX. Suppose that we resend 5,
+            # and that 6 was our Logon and 7 our ResendRequest. QuickFIX has queued 6, and processes it after 5. It
+            # never queues a ResendRequest, so it then expects 7, and would ignore a gap fill that begins at 6.
             for own_request in gap.recent_requests:
                 if begin < own_request < gap_fill.new_seq_no:
                     self.chunks.append(self._frames.gap_fill(begin, own_request, now.wall))

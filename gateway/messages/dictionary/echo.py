@@ -1,8 +1,8 @@
 """Echoed fields: the fields of an order, such as Parties(453), that the venue repeats unchanged in its reports.
 
 The gateway puts them in the order's options as encoded FIX fields, and the matcher copies them to each report without
-reading them. Typed fields would need a schema change for each new tag. A lookup table in the gateway would be lost at a
-failover.
+reading them. The alternatives are worse. A typed field in the order record would need a schema change for each new tag,
+and a lookup table in the gateway would be lost at a failover.
 """
 
 import re
@@ -30,7 +30,10 @@ REPORT_TAGS: Final = frozenset(
     if message.msg_type in ("8", "9")
     for tag in walk_tags(message.parts + parts(HEADER, version))
 ).difference(STANDARD_ECHO_TAGS, *_MEMBERS.values())
-"""The tags that the venue itself writes in an ExecutionReport or OrderCancelReject. All others there are echoed."""
+"""The tags that the venue itself writes in an ExecutionReport or OrderCancelReject.
+
+Any other tag in one of these messages is an echoed field.
+"""
 
 ECHOED_TERMS: Final = (Tag.EXEC_INST, Tag.ORD_TYPE, Tag.TIME_IN_FORCE, Tag.MAX_FLOOR)
 """The order terms for which a sandbox may echo the client's value, instead of reporting the venue's own value."""
@@ -88,10 +91,10 @@ def _list_fields(fields: Fields, tags: Iterable[bytes]) -> Iterator[tuple[bytes,
 
 
 def restrict_to_fix_4_4(body: bytes) -> bytes:
-    """Remove each echoed standard field from a report if a stock FIX 4.4 dictionary lacks its tag or its value.
+    """Remove from a report the echoed standard fields whose tag or value a stock FIX 4.4 dictionary lacks.
 
-    A drop-copy client's engine would reject the whole report for such a field. Without this, a member could make
-    another firm's drop copy reject the member's fills.
+    A drop-copy client's engine would reject the whole report for such a field. A member could then hide its fills from
+    another firm's drop copy, by adding the field to its orders.
     """
     return _NOT_IN_FIX_4_4.sub(b"", body)
 
@@ -102,7 +105,7 @@ def is_allowed_in_fix_4_2(tag: bytes) -> bool:
 
 
 def is_accepted_by_quickfixn(version: Version, tag: bytes, value: bytes, is_copy: bool) -> bool:
-    """Return whether QuickFIX/n accepts an echoed field. It rejects the whole report if its dictionary lacks one.
+    """Return whether QuickFIX/n accepts an echoed field. One unknown tag or value makes it reject the whole report.
 
     User-defined tags are echoed to the session that sent them, which can be expected to know them. They are left out of
     drop copies.

@@ -1,6 +1,7 @@
 """The name, data type and standard values of each field that the venue sends, validates or names in a reject.
 
-A value of one FIX version is valid in all of them. Listing a field here does not make the venue accept it.
+The table merges all FIX versions, so a value that any version defines passes validation in every version. Listing a
+field here does not make the venue accept it.
 """
 
 from collections.abc import Iterable, Iterator

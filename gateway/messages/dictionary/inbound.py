@@ -65,8 +65,9 @@ A 384
 """The standard tags of each inbound MsgType in FIX 4.2 and FIX 4.4, one row per type.
 
 These tags pass session-level validation even if the venue does not support them, and may then get a business-level
-reject. The row `*` has the instrument tags, which apply to every type here except A and BW. Rows V and e also list the
-tags of those versions that FIX 5.0 SP2 added to these two messages.
+reject. The row `*` has the instrument tags, which apply to every type here except A and BW.
+
+FIX 5.0 SP2 allows some further FIX 4.4 tags in the messages V and e. The rows V and e list those too.
 """
 
 _RELATED_SYMBOL_TAGS: Final = """
@@ -77,7 +78,10 @@ _RELATED_SYMBOL_TAGS: Final = """
 40022 40040 40042 40046 40049 40090 40181 40204 40278 40921 40922 41087-41092 41094 41096 41106-41116 41118-41137 41140
 41142-41152 41230 41232-41236 42296 42590-42597 42775 42777-42783
 """
-"""The tags of a MarketDataRequest's NoRelatedSym(146) group in any version, besides row `*` of `_STANDARD_TAGS`."""
+"""The tags of a MarketDataRequest's NoRelatedSym(146) group, in any version.
+
+The group also has the instrument tags, which are in row `*` of `_STANDARD_TAGS`.
+"""
 
 _FIX_5_0_SP2: Final = b"9"
 """The only ApplVerID(1128) that the venue accepts."""
@@ -105,7 +109,8 @@ def _build_dictionary(version: Version) -> DataDictionary:
         messages[message.msg_type.encode()] = MessageDefinition(tags, required, groups)
     fields = FIELDS | {tag: replace(FIELDS[tag], type="STRING") for tag in _UNCHECKED_TAGS}
     if version is not Version.FIX_5_0_SP2:
-        # The OrderMassCancelReport repeats MassCancelRequestType(530), so accept only the values of FIX 4.4.
+        # Accept only the FIX 4.4 values of MassCancelRequestType(530). The OrderMassCancelReport repeats the value, and
+        # a newer value would make that report invalid in the session's version.
         fields[Tag.MASS_CANCEL_REQUEST_TYPE] = replace(fields[Tag.MASS_CANCEL_REQUEST_TYPE], values=tuple("1234567"))
     return DataDictionary(
         begin_string=version.begin_string.encode(),
@@ -149,7 +154,7 @@ _SUPPORTED_TAGS = frozenset(
 BASIC_TAGS: Final = frozenset(b"1 11 37 38 40 41 44 54 55 59 60".split())
 """The tags of an order's IDs and basic attributes, such as side, quantity and price."""
 OPTION_TAGS: Final = _SUPPORTED_TAGS - BASIC_TAGS - _INSTRUMENT - _ANNOTATIONS
-"""The tags that map to OrderOptions. An order tag that is added to the message table lands here by default."""
+"""The tags that map to OrderOptions: all supported order tags but the basic, instrument and informational ones."""
 ORDER_TAGS: Final = _ANNOTATIONS.union(
     _INSTRUMENT,
     _SUPPORTED_TAGS,
@@ -174,20 +179,20 @@ The venue either acts on such a tag or rejects the order. A session's `ignored_t
 """
 
 _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
-    b"55": (b"[N/A]",),  # no symbol, in a request for all orders
-    b"63": (b"0",),  # regular settlement
+    b"55": (b"[N/A]",),  # Symbol: none, in a request for all orders
+    b"63": (b"0",),  # SettlType: regular
     b"114": (b"N",),
     b"121": (b"N",),
-    b"423": (b"2",),  # price per unit
-    b"544": (b"1",),  # cash
-    b"775": (b"0",),  # regular booking
-    b"854": (b"0", b"1"),  # units and contracts, which are equal without a contract multiplier
+    b"423": (b"2",),  # PriceType: per unit
+    b"544": (b"1",),  # CashMargin: cash
+    b"775": (b"0",),  # BookingType: regular
+    b"854": (b"0", b"1"),  # QtyType: units or contracts, which are equal without a contract multiplier
     b"1091": (b"Y",),
 }
 """The values with which an unsupported tag is still accepted, because they ask for what the venue does anyway."""
 
 VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, Tag.POSS_DUP_FLAG, Tag.POSS_RESEND))
-"""Tags whose value determines whether an order can use the fast path."""
+"""The tags whose value, and not just their presence, decides whether an order can use the fast path."""
 
 ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
 """Matches zero, such as `0` or `0.00`. Many clients send zero in a numeric field that does not apply."""
@@ -204,11 +209,12 @@ def is_user_defined(tag: bytes) -> bool:
 
 
 def validate_extra_tag(begin_string: bytes, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
-    """Return any reason for a Reject(3) of a tag that neither FIX 4.2 nor FIX 4.4 defines for this MsgType."""
+    """Check a tag that neither FIX 4.2 nor FIX 4.4 defines for this MsgType. Return any reason for a Reject(3)."""
     number = int(tag)
     is_extension = number in _USER_DEFINED or (number > LAST_FIX_4_4_TAG and tag in _KNOWN_TAGS)
     if is_extension and msg_type in _CHECKED_TYPES:
-        # Clients send these tags in any version. Leave them to the allow-list, whose reject has the ClOrdID.
+        # Clients send user-defined and FIX 5.0 tags in any version, so send no Reject(3). If the tag is unsupported,
+        # the allow-list rejects the request later. That reject is more useful, because it has the ClOrdID.
         return None
     if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
         return None  # A client that adds an informational tag to every request must still be able to cancel its orders.
@@ -232,8 +238,8 @@ def application_message(
 
     `echoed` is the session's `echo_tags`. `ignored` is the union of its `echo_tags` and `ignored_tags`.
 
-    The result is a SlowPathRequest for a resent order, an order with an unsupported field, and every mass request. The
-    allowed tags of a mass request depend on the value of its request type, so its layout must not be learned.
+    The result is a SlowPathRequest for a resent order, an order with an unsupported field, and every mass request. A
+    mass request must be checked each time, because the tags that it may have depend on the value of its request type.
     """
     if msg_type in _CHECKED_TYPES:
         checked = fields

@@ -65,8 +65,8 @@ class Derived(NamedTuple):
     `values` maps the source's value to the value of `tag`. The key `*` is the default, and an empty result removes the
     tag. If `values` is empty, the source's value is copied.
 
-    If `only` is not empty, the rule applies only if the current value of `tag` is in it. `-` in `only` stands for an
-    absent tag.
+    `only` can restrict the rule to messages in which `tag` has one of the listed values. The value `-` stands for an
+    absent tag. If `only` is empty, the rule always applies.
     """
 
     tag: str
@@ -131,8 +131,8 @@ _VALUES: Final = """
 """
 """The values of each enumerated tag that the venue supports.
 
-`?` marks the fallback for values that a version does not define. `!` marks a value that only the venue sends, such as
-an unsupported value echoed in a reject.
+`?` marks the fallback, which is sent in place of any value that the session's version does not define. `!` marks a
+value that the venue may send but does not accept, such as an unsupported value that a reject repeats.
 """
 
 HEADER: Final = (

@@ -47,7 +47,10 @@ Other types, such as market data updates, are built directly in the peer's versi
 _REPORTS: Final = (EXECUTION_REPORT, ORDER_CANCEL_REJECT)
 _TIMESTAMP_BYTES: Final = len("YYYYMMDD-HH:MM:SS.") + MICROSECOND_DECIMALS
 _HOP_STAND_INS: Final = {Tag.HOP_COMP_ID: Tag.ON_BEHALF_OF_SUB_ID, Tag.HOP_REF_ID: Tag.ON_BEHALF_OF_LOCATION_ID}
-"""The header tags that replace a drop copy's NoHops(627) group for QuickFIX/n, which disconnects on a header group."""
+"""The plain header tags that carry the values of a drop copy's NoHops(627) group for QuickFIX/n.
+
+QuickFIX/n disconnects if it receives a repeating group in the header.
+"""
 
 
 class _Values(NamedTuple):
@@ -128,8 +131,8 @@ class Translation:
     def _field(self, tag: bytes, value: bytes) -> bytes:
         """Encode a field for the target version; empty if the version has no equivalent value."""
         values = self._values.get(tag)
-        # Replace a value that this version lacks, but only if the venue itself uses it in some version. Any other value
-        # comes from a sandbox's script, and is sent as the script wrote it.
+        # Replace a value that this version lacks by the fallback, but only if it is one of the venue's own values. Any
+        # other value comes from a sandbox's script, and is sent as the script wrote it.
         if values is not None and value not in values.known and (tag, value) in _list_own_values():
             value = values.fallback
         elif self._dropped_decimals and tag in self._timestamps:

@@ -51,7 +51,8 @@ def select_wire_format(begin_string: str, dialect: str, decimals: int | None) ->
 def select_resend_format(original: WireFormat, current: WireFormat) -> WireFormat:
     """Return the wire format for a resend. It is the original message's format, with one exception.
 
-    If the session has since changed to the quickfixn dialect, resends use that dialect too. QuickFIX/n disconnects when
-    it receives a drop copy in the strict dialect, and requests the same message again after each Logon.
+    If the session has since changed to the quickfixn dialect, resends use that dialect too. Otherwise the session could
+    never recover: QuickFIX/n disconnects when it receives a drop copy in the strict dialect, and requests the same
+    message again after each Logon.
     """
     return original._replace(dialect=current.dialect) if current.dialect == Dialect.QUICKFIXN else original
