@@ -111,7 +111,7 @@ class Initiator:
             writer.transport.abort()
 
     def send(self, msg_type: bytes, body: bytes) -> int | None:
-        """Queue an application message and return its MsgSeqNum; None, without queueing it, if not logged on.
+        """Queue an application message and return its MsgSeqNum. If not logged on, queue nothing and return None.
 
         `body` is the encoded fields after SendingTime(52). Raises BufferError if STORED_MESSAGES are already queued.
         """

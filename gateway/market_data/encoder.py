@@ -490,7 +490,10 @@ _SECURITY_STATUS: Final = {
     TradingPhase.REOPENING_AUCTION: (_PRE_OPEN, 6),
     TradingPhase.VOLATILITY_AUCTION: (_PRE_OPEN, 6),
 }
-"""By phase: SecurityTradingStatus(326), and a TradingSessionSubID(625) if several phases share that status."""
+"""The SecurityTradingStatus(326) and TradingSessionSubID(625) of each phase.
+
+The sub-ID tells apart phases that have the same status. It is None if it is not sent.
+"""
 _SESSION_STATUS: Final = {
     TradingPhase.CONTINUOUS: TradingSessionStatus.OPEN,
     TradingPhase.OPENING_AUCTION: TradingSessionStatus.PRE_OPEN,

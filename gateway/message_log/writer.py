@@ -32,7 +32,7 @@ for more than about a second. Batches are kept small because each log costs four
 thread takes the GIL from the event loop.
 """
 _URGENT_QUEUE_SHARE = 8
-"""Writing is urgent once the queue exceeds its limit divided by this number. A batch then takes all logs."""
+"""The fraction of the queue's limit above which writing is urgent: 8 means an eighth. A batch then takes all logs."""
 _IN, _OUT = int(ChunkKind.IN), int(ChunkKind.OUT)
 _CLOSE_TIMEOUT_S = 2.0
 _WARNING_INTERVAL_NS = 60_000_000_000

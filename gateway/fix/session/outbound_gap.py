@@ -118,7 +118,10 @@ class OutboundGap:
         self._has_request_crossed_logout = self._logout_seq_num > 0
 
     def has_crossed_reject(self, begin: int) -> bool:
-        """Return whether the peer's new ResendRequest, from `begin`, shows that it had a gap when we sent a Reject."""
+        """Return whether we sent a Reject while the peer had a gap that we did not know of yet.
+
+        Call this when a ResendRequest reveals a gap. `begin` is the request's BeginSeqNo(7).
+        """
         is_gap_at_logon = not self._requested_until and self._acks.acked_seq_num < self._last_before_logon
         return is_gap_at_logon and begin <= self._last_before_logon and self._last_before_reject > 0
 

@@ -445,7 +445,7 @@ class MessageReceiver:
             state.schedule_ack_request(now)
 
     def _reject_msg_type(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
-        if msg_type == BUSINESS_MESSAGE_REJECT:  # rejecting a reject could cause a loop
+        if msg_type == BUSINESS_MESSAGE_REJECT:  # never reject a reject, which could loop forever
             self._state.events.append(RejectReceived(msg_seq_num, fields))
         elif self._settings.dictionary.is_standard_type(msg_type):
             self._writer.send_unsupported_type(msg_seq_num, fields, now)

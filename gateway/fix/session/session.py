@@ -162,7 +162,7 @@ class Session:
         self._handshake = Handshake(settings, state, writer, validator)
         self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake, self._clock)
         self.measure_delay = self._receiver.measure_delay
-        """`MessageReceiver.measure_delay`, bound directly to save a method call for each order."""
+        """Return a message's delay in nanoseconds. It is the receiver's own method, which saves a call per order."""
         self.rejections = state.rejections
         """The number of rejects and disconnects, by code. Rejected Logons are not included: the driver counts those."""
 
