@@ -35,18 +35,21 @@ _NAMES: Mapping[str, Mapping[int, str]] = {
 These fields are decoded as plain numbers, because a member may send a value that the venue does not support.
 """
 _FIX_FIELDS = ("route", "amounts", "echo", "overrides", "message")
-"""The fields whose bytes are FIX fields."""
+"""The record fields that hold encoded FIX. They are shown as text, with `|` in place of SOH."""
 TIME_FIELDS = ("expire_time", "closes_at", "settles_at", "read_at")
 """The fields whose nanoseconds are shown to people as a date and time."""
 UNIX_EPOCH = datetime.fromtimestamp(0, UTC)
 
 HIDDEN = "***"
-"""The placeholder for a secret: a join code, or the hash of a password or token. A hash allows offline guessing."""
+"""The placeholder for a secret: a join code, or the hash of a password or token.
+
+A hash is a secret too, because it would let an attacker test guesses offline.
+"""
 _FORMULA_START = re.compile(r"""(^|;)(?=[ "]*[=+\-@\uff1d\uff0b\uff0d\uff20'])""")
 """Matches the start of a CSV cell that a spreadsheet could run as a formula (CWE-1236).
 
-It also matches a leading apostrophe, which is the escape character. A semicolon counts as the start of a cell, because
-some locales use it as the separator.
+It also matches a cell that starts with an apostrophe, because the escape character must itself be escaped. The text
+after a semicolon counts as a new cell, because some locales use the semicolon as the separator.
 """
 
 
@@ -67,7 +70,8 @@ def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
 
 def _describe_struct(struct: msgspec.Struct) -> dict[str, object]:
     fields = {name: _describe_value(name, value) for name, value in msgspec.structs.asdict(struct).items()}
-    if isinstance(struct, Projected):  # decode the inner record, because its hex could reveal a password hash
+    # Decode the inner record, so that its secrets are hidden too. Shown in hex, it could reveal a password hash.
+    if isinstance(struct, Projected):
         kind, inner = describe_payload(struct.record)
         fields["record"] = {"kind": kind} | inner
     return fields
@@ -77,7 +81,9 @@ def _describe_value(name: str, value: object) -> object:
     """Convert the value of field `name` to types that JSON supports."""
     if name in ("password_hash", "token_hash", "join_code"):
         return HIDDEN
-    if isinstance(value, KillScope):  # `value_text` would take a number in a field named `scope` for a MassScope
+    # Convert a KillScope to its name here. Its field is called `scope`, and `value_text` reads a number in such a field
+    # as a MassScope.
+    if isinstance(value, KillScope):
         return value.name.lower()
     if isinstance(value, Payload):
         return {"kind": value.kind.name.lower()} | _describe_struct(value)

@@ -37,7 +37,7 @@ class Decisions(NamedTuple):
 
     @property
     def since(self) -> End:
-        """The input position at which the last version range starts."""
+        """The input position from which the most recently activated version applies, or 0 if there is none."""
         return self.version_ranges[-1].first if self.version_ranges else End(0)
 
     @property
@@ -105,7 +105,7 @@ class DecisionsReader:
         await self._caught_up.wait()
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Record the stream's current end. `read` waits until the decisions below it are durable."""
+        """Note how many decisions the stream has now. `read` returns once all of those have been delivered."""
         self._target_end = ends.get(STREAM, StreamEnd(0))
         self._check_caught_up()
 
@@ -116,7 +116,7 @@ class DecisionsReader:
     def on_records(self, run: ReadRun) -> None:
         """Store durable decisions, skipping any that a new epoch delivers again."""
         if run.stream != STREAM:
-            return  # the records that assign numbers to stream names
+            return  # skip the log's own records, which assign numbers to stream names
         for payload in run.payloads[max(0, len(self.history) - run.first) :]:
             decision = decode_decision(payload)
             self.history.append(decision)

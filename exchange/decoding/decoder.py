@@ -140,7 +140,7 @@ class DecoderSpec:
     outputs: tuple[OutputStreams, ...]
     read_level: ReadLevel = ReadLevel.DURABLE
     max_interval_ms: int | None = 0
-    """The longest delivery interval for the input.
+    """The longest delivery interval for the input, in milliseconds: how long records may wait to form a batch.
 
     Keep 0 if an order waits for the output. With None, the interval is the venue's `delivery_interval_ms`.
     """
@@ -157,8 +157,8 @@ class DecoderSpec:
         return venue_interval_ms if self.max_interval_ms is None else min(venue_interval_ms, self.max_interval_ms)
 
     def __post_init__(self) -> None:
-        # A crash can lose input that is not yet durable, while its effects in another partition would survive
-        # (architecture, rule 3).
+        # A decoder that writes to another partition must read only durable input. Otherwise a crash could lose an input
+        # record, while the output that it caused survived in the other partition (architecture, rule 3).
         if self.read_level is ReadLevel.SEQUENCED and self.writes_other_partitions:
             raise ValueError(f"{self.kind}: read_level is SEQUENCED, but it writes to another partition; use DURABLE")
 

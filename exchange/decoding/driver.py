@@ -31,7 +31,7 @@ _PROGRESS_INTERVAL_NS = 200_000_000
 
 
 class _RecordInterrupted(BaseException):
-    """Aborts a decoder in the middle of a record. As a BaseException, it passes the decoder's `except Exception`."""
+    """Aborts a decoder in the middle of a record. It is a BaseException, so that `except Exception` cannot catch it."""
 
     def __init__(self, record: RecordInProgress) -> None:
         super().__init__(record)
@@ -54,9 +54,9 @@ class DecoderDriver:
     - An unchanged snapshot part is written again at least every `history_s`, so that its old copy can be removed.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
-    that record until the operator intervenes, and the process keeps running its other roles. An interrupted record
-    stops the replica in the same way, and `on_interrupted` is called. Any other exception also stops only this replica,
-    until its process is restarted.
+    that record until the operator intervenes, and the process keeps running its other roles. The replica also stops if
+    the operator interrupts a record that takes too long, and then calls `on_interrupted`. Any other exception also
+    stops only this replica, until its process is restarted.
     """
 
     def __init__(
@@ -75,7 +75,10 @@ class DecoderDriver:
     ) -> None:
         self.on_interrupted: Callable[[], None] = lambda: None
         self._applying: tuple[ReadRun, int] | None = None
-        """The run that is being applied, and the length of `Runner.outputs` when it began. See `find_record`."""
+        """The run that is being applied, and the length of `Runner.outputs` before that run.
+
+        Each applied record adds one entry to `outputs`, so `find_record` can work out which record is in progress.
+        """
         self.partition = partition
         self._tag = tag
         self._level = level
@@ -114,7 +117,8 @@ class DecoderDriver:
         except Exception as error:
             self.fail(error)
             return
-        # A rewind replaces the decoder, so the subscription must not hold one of its bound methods.
+        # Pass `self._wants`, and not `self.decoder.reads`. A rewind replaces the decoder, and the subscription would
+        # keep using the old one.
         self._subscription = self._clients[self.partition].subscribe(
             self.partition,
             self,
@@ -141,14 +145,16 @@ class DecoderDriver:
         had_state = self._runner.applied > 0
         self._runner.resume(cut, decompress_parts(parts))
         if had_state and not gc.isenabled():
-            gc.collect()  # the former state has reference cycles, such as the orders of a price level
+            # Free the old decoder's state. It has reference cycles, such as between the orders of a price level, and
+            # automatic collection is off.
+            gc.collect()
         self._stopped, self._interrupted_at = "", None
         self._schedule = CutSchedule(self._limits.checkpoint_records, self._limits.checkpoint_s)
         self._resumed_at = Position(cut.end)
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Note the current ends of the streams. The replica is replaying until its output has reached them."""
+        """Note each stream's current end. The replica counts as replaying until its own output reaches that end."""
         self._subscribed_ends = ends
 
     def live_end(self, stream: str) -> int | None:
@@ -216,8 +222,8 @@ class DecoderDriver:
     def interrupt(self, record: RecordInProgress) -> None:
         """Abort the record that `find_record` has just returned, by raising. Call this only from a signal handler."""
         self._applying = None
-        # Stop the replica before raising. Python ignores an exception inside a finalizer, and the replica must publish
-        # nothing even then.
+        # Stop the replica before raising, because the exception may get lost: Python ignores it if the signal arrived
+        # during a finalizer. The replica must publish nothing more even then.
         self.stop_applying(f"was interrupted in {record}; restart its process")
         raise _RecordInterrupted(record)
 
@@ -232,7 +238,9 @@ class DecoderDriver:
 
     def fail(self, error: Exception) -> None:
         """Stop this replica after an unexpected error. The other roles of its process continue."""
-        if isinstance(error, StreamClientError | LogError):  # not the replica's fault, and a new client may recover
+        # An error of the client or the log is not this replica's fault. Fail the client instead, which restarts the
+        # service with a new client.
+        if isinstance(error, StreamClientError | LogError):
             self._clients[self.partition].fail(error)
             return
         kind, reason = self.decoder.kind, kind_and_reason(error)

@@ -78,7 +78,7 @@ class DecoderCrashedError(Exception):
     """A decoder raised an exception. Its state is no longer usable, but its earlier output is valid."""
 
     def __init__(self, position: Position, stream: str, error: Exception) -> None:
-        super().__init__(kind_and_reason(error)[:_MAX_REASON_LENGTH])  # it may quote a long client message
+        super().__init__(kind_and_reason(error)[:_MAX_REASON_LENGTH])  # an error may quote a long client message
         self.position = position
         self.stream = stream
 
@@ -108,14 +108,14 @@ class Runner:
         """The end of the applied input, including streams that the decoder does not read. The driver advances it."""
         self.emitted: dict[Destination, int] = {}
         self.outputs: list[Outputs] = []
-        """The output of each record since the last `_collect`, which groups it by destination in `_collected`."""
+        """The output of each record that was applied since the last call of `_collect`, one entry per record."""
         self._collected: dict[Destination, list[bytes]] = {}
 
     def resume(self, cut: Cut, parts: Mapping[str, bytes]) -> None:
         """Reset to `cut` with the snapshot `parts`, or with the initial state if there are none.
 
-        This is also how a decoder recovers from reading past the end of an epoch: it never patches its state
-        (architecture, rule 5).
+        This is also how a decoder recovers if a sequencer crash loses input that it has already applied. It never
+        patches its state (architecture, rule 5).
         """
         self.decoder = self._make_decoder()
         if parts:
@@ -143,7 +143,7 @@ class Runner:
         last = _NO_DESTINATION
         buffer: list[bytes] = []
         for destination, payload in chain.from_iterable(self.outputs):
-            # Consecutive outputs usually share a destination, so skip the lookup.
+            # Look up the buffer only when the destination changes. Consecutive outputs usually share one.
             if destination is not last:
                 buffer = self._collected.setdefault(destination, [])
                 last = destination

@@ -19,7 +19,7 @@ PAGE = 512
 """Entries per snapshot page. Changing it changes the snapshot format."""
 
 TradeKey = tuple[int, int]
-"""The key of a trade: its cause, and its number. A later trade has a higher key."""
+"""The key of a trade: the position of the record that caused it, and its number. A later trade has a higher key."""
 
 
 class TradePage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -64,7 +64,7 @@ class TradeWindow:
         self._on_drop = on_drop
         self.limit = REMEMBERED_TRADES
         self._earliest_start = 0
-        """The index of the window's first entry when the limit last changed. The window never extends back past it."""
+        """The index of the window's first entry when the limit last changed. A higher limit adds no earlier entries."""
         self._first_page = 0
         self._pages: list[bytes] = []
         self._unpaged = TradePage()
@@ -76,7 +76,7 @@ class TradeWindow:
         unpaged.entries.append(entry)
         if len(unpaged.entries) == PAGE:
             page = msgspec.msgpack.encode(unpaged)
-            self._pages.append(bytes(memoryview(page)))  # the copy drops the encoder's spare capacity
+            self._pages.append(bytes(memoryview(page)))  # copy it, because the encoder over-allocates its result
             self._unpaged = TradePage()
             self._drop_pages()
 

@@ -3,7 +3,7 @@
 The socket is `<data>/run/<process>.<partition>.sock`, mode 0600. A client sends a symbol in one write, and reads a
 PresentBook as JSON until EOF. The reply is empty if the replica cannot answer now.
 
-Market data is no substitute: it is optional, and must not reveal hidden quantity or stop orders.
+Market data cannot replace this socket, because it is optional, and must not reveal hidden quantity or stop orders.
 """
 
 import asyncio
@@ -151,7 +151,8 @@ class _BookServer:
     async def _encode_book(self, symbol: str) -> bytes:
         driver = self._driver
         epoch = self._client.epoch(driver.partition)
-        # Until its subscription is confirmed, a replica may hold records that the new epoch has lost.
+        # Reply with nothing unless the replica is connected and has finished its replay. After a sequencer restart, the
+        # book may still include orders that the crash has lost, until the replica has subscribed again.
         if epoch is None or not self._client.connected or driver.live_end(trade_tape.STREAM) is None:
             return b""
         instrument = cast("Matcher", driver.decoder).instruments.get(symbol)

@@ -20,7 +20,8 @@ from exchange.telemetry.status import DecoderStatus
 _TIMER_ERROR_NS = 2 * MILLISECOND_NS
 """The margin that is added to each tick's timer, because an event loop timer can fire this much too early.
 
-A tick that was sequenced just before `day_end` would not end the trading day.
+A tick must not be early. If the tick that is due at `day_end` came just before that time, the trading day would not end
+until the next tick.
 """
 
 log = logger()
@@ -72,8 +73,8 @@ class ClockDriver:
 
     async def _run(self) -> None:
         await self._writer.wait_open()
-        # In a new venue, tick at once, because the gateways wait for the first tick. An early tick is harmless here, as
-        # no timed period is running yet.
+        # In a new venue, publish the first tick at once, because the gateways wait for it. This tick is off schedule,
+        # which is harmless: nothing that is timed by ticks has begun yet.
         if self._writer.end == 0:
             self._clock.between_ticks(self._writer.end)
             await self._tick()

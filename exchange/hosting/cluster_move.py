@@ -1,7 +1,7 @@
 """Moves a venue from or to a cluster: implements `LogSource` and `LogCopy` for JetStream (decision 275).
 
-No node can start without the log of the command partition, so that log decides where the venue can run. A move retires
-it first in the source, and opens it last in the copy.
+No node can start without the log of the command partition, so that log decides where the venue can run. In the source,
+a move retires that log before the other logs. In the copy, it opens that log after the others.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -63,7 +63,7 @@ class ClusterSource:
         return nullcontext()
 
     def retire(self, note: MoveNote) -> None:
-        """Seal every log, and store the note in its metadata."""
+        """Make every log read-only by sealing its JetStream stream, and store the note in the log's metadata."""
         self._run(lambda retirer: retirer.retire(note))
 
     def _run(self, work: Callable[[LogRetirer], Awaitable[_Result]]) -> _Result:
@@ -82,7 +82,10 @@ class ClusterCopy:
         self._user = user
         self._record_bytes = record_bytes
         self._marks: dict[str, str] = {}
-        """The metadata that marks a log as an incomplete copy. Empty until the command partition's log has it."""
+        """The metadata that marks a log as an incomplete copy.
+
+        It is empty until the command partition's log has been created with this metadata.
+        """
         self._history: JetStreamHistory | None = None
         self._builders: dict[str, LogBuilder] = {}
 
@@ -94,7 +97,8 @@ class ClusterCopy:
                 try:
                     await LogRestorer(connection, (), WAIT_S).check_server(self._record_bytes)
                 except LogError as error:
-                    # The error would say that no server is reachable, although only this one was tried.
+                    # Report this server's own connection failure, if there is one. The text of `error` would say that
+                    # no server is reachable, although only this server was tried.
                     failure = connection.find_server_failure(server)
                     reason = reason_of(error) if failure is None else f"({failure})"
                     problem = f"the new cluster's server {server} cannot be used: {reason}"
@@ -175,9 +179,9 @@ class ClusterCopy:
         self._change(lambda restorer: restorer.store(messages))
 
     def _change(self, work: Callable[[LogRestorer], Awaitable[None]], partitions: Iterable[str] = ()) -> None:
-        """Run `work` like `_run`, but raise CopyTakenError if another command has taken over the copy.
+        """Run `work` like `_run`, but raise CopyTakenError if another `ordinal move` has taken over the copy.
 
-        That command may have completed the move, so a venue may already be running on these logs.
+        The other command may have completed the move, so a venue may already be running on these logs.
         """
 
         async def check_and_work(restorer: LogRestorer) -> None:

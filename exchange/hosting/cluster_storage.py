@@ -91,8 +91,8 @@ def verify_saved_logs(
 def compare_saved_logs(backup: Path, previous: Path, old: History, progress: Progress) -> None:
     """Check that a backup agrees with the `previous` one, whose history is `old`. Raises LogError if a record differs.
 
-    Usually a log continues the files of the previous backup, and needs no comparison. After retention or a restore it
-    does not, and the records are compared one by one.
+    Usually the new backup of a log reuses the previous backup's files and adds to them, so there is nothing to compare.
+    After retention or a restore, the files cannot be reused, and the records are compared one by one.
     """
     open_new = cache(partial(SavedHistory, backup / SAVED_LOGS))
     logs, old_logs = (open_saved_logs(directory / SAVED_LOGS) for directory in (backup, previous))
@@ -151,8 +151,8 @@ def _record_loss(
         added[partition].append(Append(partition, stream, StreamPosition(state.end), state.fencing_token, None, runs))
 
     append(COMMAND, epochs.STREAM, loss)
-    # Write safe mode straight into the plan log. The request file that a single host uses would not work here, because
-    # any node may be the first to start.
+    # Enter safe mode by writing its record straight into the plan log. On a single host, a restore leaves a request
+    # file for the next start instead. In a cluster, the node that starts first might not have that file.
     append(COMMAND, plans.STREAM, SafeModeSet(active=True, who=loss.who, why=loss.why), plans.PlanCommitted(1))
     for name, fold in folds.items():
         if has_consumers(name):

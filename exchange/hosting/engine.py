@@ -30,7 +30,7 @@ _POLL_S = 0.005
 CONNECT_TIMEOUT_S = 10
 _COMPRESSION_LEVEL = 1
 SAVED_LOGS = "saved-logs"
-"""The subdirectory in which the backup of a cluster has its logs."""
+"""The subdirectory of a cluster's backup that holds the logs."""
 
 
 class MessageTooLargeError(ValueError):
@@ -110,7 +110,10 @@ class Engine(Protocol):
     stores_only_durable: bool
     """Whether every record in a `History` is durable. If so, a reader need not poll for the durable ends."""
     failover_s: int
-    """The seconds of outage after which the venue counts as stopped. A sequencer restart or an election takes less."""
+    """The seconds of outage after which the venue counts as stopped.
+
+    A normal failover, which is a sequencer restart or a leader election, takes less time than this.
+    """
 
     def connect(self, memory: MemoryServer | None = None) -> dict[str, StreamClient]:
         """Create a client for each partition, not yet started. `memory` reaches a sequencer in the same process."""

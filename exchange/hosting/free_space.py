@@ -32,7 +32,7 @@ def check_free_space(file: int | Path, size: int) -> None:
     """Raise OSError (ENOSPC) if `size` more bytes in a file or directory would leave less than `keep_free` requires."""
     if reserve := _reserve_bytes.get():
         disk = os.statvfs(file)
-        # Some network file systems report no size.
+        # Skip the check if `f_blocks` is 0. Some network file systems report no size, and would always look full.
         if disk.f_blocks and disk.f_bavail * disk.f_frsize - size < reserve + _MARGIN_BYTES:
             problem = f"would leave less than limits.log_free_bytes ({reserve}) on a disk that the venue may need"
             raise OSError(errno.ENOSPC, f"{problem}; free some space, or choose another disk")

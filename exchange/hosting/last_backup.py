@@ -13,7 +13,7 @@ _NAME = "last-backup"
 
 def save_backup_time(data_dir: Path, completed: UtcNs) -> None:
     """Store the time at which a backup was completed. Raises OSError."""
-    # The venue's user must be able to read what root has written.
+    # If root runs the backup, give the file to the data directory's owner, so that the venue can read it.
     write_private_file(data_dir / _NAME, f"{completed}\n", owner=data_dir.stat().st_uid)
 
 

@@ -1,7 +1,7 @@
 """Moves a venue from or to one host: implements `LogSource` and `LogCopy` for the local engine (decision 275).
 
-No venue can start without the log of the command partition, so that log decides where the venue can run. A move retires
-it first in the source, and opens it last in the copy.
+No venue can start without the log of the command partition, so that log decides where the venue can run. In the source,
+a move retires that log before the other logs. In the copy, it opens that log after the others.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -95,7 +95,9 @@ class LocalSource:
         """Raise LogNotFoundError if there is no log, and LogError if one cannot be retired or copied in full."""
         find_log_directories(self._data_dir)
         for directory in self._directories:
-            if not has_log(directory):  # its disk might return unretired, and let the old venue start again
+            # Refuse the move if a log is missing, because it cannot be marked as retired. If its disk came back later,
+            # the old venue could start from that log.
+            if not has_log(directory):
                 remedy = "mount its disk or, if that is lost, take it out of the config"
                 raise LogError(f"{directory}: has no log; {remedy}")
         if self.load_note() is None:
@@ -172,7 +174,8 @@ class LocalCopy:
     def find_log(self) -> str:
         """Return a directory in which a venue has already run, or "".
 
-        Such a directory counts even if its log is gone, because its old pending commands would be sequenced.
+        The directory counts even if its log is gone. It may still have pending commands of the old venue, which the
+        moved venue would sequence.
         """
         return next((str(each) for each in self._directories if has_data(self._data_dir, each)), "")
 
@@ -182,7 +185,9 @@ class LocalCopy:
         Only the note in the data directory is kept up to date. The other markers only keep a venue from opening their
         logs.
         """
-        remove_permit(self._data_dir)  # or the venue would start empty if the copy were deleted
+        # Remove the permit to create a log. Otherwise, if the copy were deleted, the venue would start with an empty
+        # log.
+        remove_permit(self._data_dir)
         save_move_marker(_locate_marker(self._data_dir), note)
         for directory in self._directories:
             if not _locate_marker(directory).exists():

@@ -104,9 +104,10 @@ def note_log_has_existed(data_dir: Path, sequencer_dir: Path) -> None:
 
 
 def has_run(data_dir: Path) -> bool:
-    """Return whether a venue has ever run in a data directory, or has accepted a loss there and is about to continue.
+    """Return whether a venue has ever run in a data directory.
 
-    A start that was refused does not count. This only checks which files exist. Raises OSError.
+    A directory with an accepted loss counts too, because a venue is about to continue there. A start that was refused
+    does not count. This only checks which files exist. Raises OSError.
     """
     return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
 
@@ -205,7 +206,7 @@ def delete_log(directory: Path) -> None:
 
 
 def save_accepted_losses(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str, why: str) -> None:
-    """Leave a file that tells each sequencer's next start to accept the loss of its missing records. Raises OSError."""
+    """Leave a file for each sequencer, which tells its next start to accept that records are lost. Raises OSError."""
     for directory in sequencer_dirs:
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
 
@@ -259,7 +260,8 @@ def salvage_log_file(file: Path) -> bool:
             LogReader(load_log(file.parent)).restore_index(segment.number - 1)
             return True
         if file in (segment.path, segment.archive_path):
-            if file == segment.path:  # a start refuses any other size
+            # Restore the expected size of an unarchived segment, because a start refuses any other size.
+            if file == segment.path:
                 os.truncate(file, SEGMENT_HEADER_SIZE + following.base - segment.base)
             if not any(isinstance(it, Damage) for it in verify_segment(DISK, segment, segment.base, following.base)):
                 raise LogError(f"{file}: its blocks are valid, so it has been rewritten or is of another log")
@@ -288,8 +290,9 @@ def copy_logs(
     """
     targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
     copied: dict[Path, int] = {}
-    # Copy the sealed segments first, and choose the end of the copy afterwards. If retention removes records meanwhile,
-    # the copy then includes the checkpoints that made them obsolete.
+    # Copy the sealed segments first, and only then choose where the copy ends. Retention may remove records meanwhile,
+    # once a newer checkpoint has made them obsolete. A copy that lacks those records needs that checkpoint, and
+    # includes it because its end is chosen last.
     for directory, destination in targets.items():
         if (directory / RESTORING_MARKER).exists():
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
@@ -302,7 +305,8 @@ def copy_logs(
         for marker in markers:
             copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
-    # Read the marks before the logs. A mark only lags behind its log, so an intact log then always reaches it.
+    # Check that no log has lost records: each must reach its `DurableMark`. Read the marks before the logs, because
+    # both keep advancing. A mark that was read later could be ahead of an intact log.
     marks = {directory: load_sequencer_mark(data_dir, directory.parent) for directory in targets}
     logs = {directory: load_log(directory) for directory in targets}
     for directory, loaded in logs.items():
@@ -362,7 +366,7 @@ def _list_extents(loaded: LoadedLog) -> list[tuple[Segment, int]]:
 def _copy_sealed(segment: Segment, destination: Path, copy: _Copy) -> None:
     try:
         copy(segment.path, destination / segment.path.name)
-    except FileNotFoundError:  # retention writes the archive before it deletes the segment
+    except FileNotFoundError:  # retention deletes a segment only after archiving it, so copy the archive
         copy(segment.archive_path, destination / segment.archive_path.name)
     _copy_index(segment, destination, copy)
 
@@ -420,8 +424,8 @@ def _is_among(segment: Segment, files: Container[Path]) -> bool:
 def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> str:
     """Describe a file that would make readers get the wrong records, or return "". Raises LogError.
 
-    That is a second log of the same partition, or an index or a catalog that contradicts its log. No digest covers
-    these files, but they decide which records a reader gets. A segment is skipped if its files are `trusted`.
+    This looks for a second log of the same partition, and for an index or a catalog that contradicts its log. No digest
+    covers these files, but they decide which records a reader gets. A segment is skipped if its files are `trusted`.
     """
     homes: dict[str, Path] = {}
     for directory in find_log_directories(data_dir):
@@ -469,8 +473,9 @@ def _is_same_index(stored: SegmentIndex, stored_table: LogTable, rebuilt: Segmen
     for partition in table.partitions.values():
         for stream in partition.streams:
             if len(list(stored.stream_offsets(partition.number, stream, 0))) == 1:
-                # Retention may have collapsed the stream's stored entries into one. That hides no block, so do the
-                # same.
+                # The stored index has one entry for this stream, perhaps because retention has merged several. Merge
+                # the rebuilt entries too, so that this does not count as a difference. Merging hides no block from a
+                # reader.
                 rebuilt.collapse_stream(partition.number, stream)
     return encode_index(stored, stored_table) == encode_index(rebuilt, table)
 
@@ -489,7 +494,8 @@ def verify_logs(
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
             progress("checking blocks", segment.number, len(loaded.segments))
-            # The expected size follows from the base of the next segment, which may not be trusted.
+            # Skip a trusted segment only if it is long enough to reach the start of the next segment. The next segment
+            # may not be trusted, and if it started too late, the blocks between the two would be missing.
             size = SEGMENT_HEADER_SIZE + stop - segment.base
             if _is_among(segment, trusted) and SegmentBytes(DISK, segment.path).size >= size:
                 continue
@@ -506,11 +512,11 @@ def verify_logs(
 
 
 def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Container[Path]) -> list[Path]:
-    """Compare a backup's blocks with those of a previous one, except in segments whose files are `trusted`.
+    """Compare a backup's blocks with those of a previous backup, except in segments whose files are `trusted`.
 
     Blocks are matched by log offset, because a log that was recovered from a committer is split into segments
-    differently. Return the segments that could not be compared in full, because `previous` lacks some of their old
-    blocks. Raises LogError at a difference.
+    differently. Return the segments that could not be compared in full, because some of their blocks are removed or
+    damaged in `previous`. Raises LogError at a difference.
     """
     unverified: dict[Path, None] = {}
     for directory in find_log_directories(previous):

@@ -66,14 +66,16 @@ class LogMover:
         """
         floors = source.find_floors()
         if self._note.verified is not None:
-            # Check this before `_begin` can delete the copy, which may turn out to be the copy of another log.
+            # Compare the copy with the source before `_begin` can delete the copy. It may turn out to be the copy of
+            # another log, and must then be kept.
             self._prove_prefix(source, floors, is_retired)
         if self._note.verified is None or self._is_overtaken(source, floors):
             self._begin(source, floors)
             self._prove_prefix(source, floors, is_retired)
         starts = {name: stored.end for name, stored in self._copy.read().partitions.items()}
         total = sum(_count_records(source.partitions[name], starts[name], ends[name]) for name in starts)
-        # Merge the partitions by time, because retention assumes that all records in a segment are about the same age.
+        # Interleave the partitions by sequencing time, because they may share the segments of the copy. Retention
+        # assumes that all records in a segment are about the same age.
         partitions = (_read_runs(source, name, starts[name], ends[name]) for name in starts)
         done = 0
         for batch in _split_into_batches(heapq.merge(*partitions, key=lambda each: each[1].sequencing_time)):
@@ -89,7 +91,8 @@ class LogMover:
         """
         copied = self._copy.read().partitions
         last_time = max(stored.last_time for stored in copied.values())
-        now = VenueClock(last_time, LogTimeNs(wall_clock)).advance(wall_clock)  # as a sequencer would stamp them
+        # Give the added records the sequencing time that a sequencer would give them now.
+        now = VenueClock(last_time, LogTimeNs(wall_clock)).advance(wall_clock)
         ends = {name: max(stored.end, source.partitions[name].end) for name, stored in copied.items()}
         runs: list[PartitionRun] = []
         for (name, stream), payloads in added.items():
@@ -217,7 +220,10 @@ def _read_below(source: History, partition: str, stream: str, floor: StoredParti
 
 
 def _read_spared(source: MovableHistory, partition: str, floor: StoredPartition) -> Iterator[ReadRun]:
-    """Yield the runs below a floor that retention keeps: the permanent streams, then the session journals' tails."""
+    """Yield the runs that retention keeps although they are below the `floor`, up to which it removes records.
+
+    The permanent streams come first. The tail of each session journal follows, from its last full state record on.
+    """
     streams = (_read_below(source, partition, stream, floor) for stream in _list_permanent_streams(floor))
     for _, records in groupby(heapq.merge(*streams, key=attrgetter("position")), key=_identify_run):
         head, *rest = records
@@ -245,8 +251,10 @@ def _read_journal_tails(source: MovableHistory, floor: StoredPartition) -> Itera
 def _select_tokens(partition: str, stored: StoredPartition) -> dict[str, int]:
     """Return the fencing tokens to copy: only those of the session journals and the order streams.
 
-    These must continue, because the matchers remember them for cancel on disconnect. A cluster has tokens on other
-    streams too. The local engine writes those streams without a claim, so a copied token would lock their writers out.
+    These tokens must not restart in the copy, because the matchers remember them for cancel on disconnect.
+
+    A cluster has tokens on other streams too, which must not be copied. The local engine writes to those streams
+    without a token, so a copied token would lock their writers out.
     """
     tokens = stored.fencing_tokens.items()
     return {stream: token for stream, token in tokens if partition == SESSION or stream.startswith(ORDER_STREAMS)}

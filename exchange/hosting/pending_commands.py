@@ -62,7 +62,7 @@ class PendingCommand(msgspec.Struct, frozen=True):
 
     @property
     def subject(self) -> str:
-        """See `name_command`."""
+        """The command's name, such as `halt of ALFA`."""
         return name_command(self.command)
 
     def measure_age_s(self, now: UtcNs) -> int:
@@ -75,7 +75,10 @@ class NotKeptError(Exception):
 
 
 def name_command(command: EmergencyCommand) -> str:
-    """Return `halt of ALFA` or `kill switch of participant ACME`. Commands with one name have the same effect."""
+    """Return a command's name, such as `halt of ALFA` or `kill switch of participant ACME`.
+
+    Commands with the same name have the same effect.
+    """
     return f"halt of {command.symbol}" if isinstance(command, InstrumentHalted) else f"kill switch of {command.target}"
 
 
@@ -154,8 +157,9 @@ class PendingCommands:
     ) -> list[PendingCommand]:
         if not self._has_file(path):
             return []
-        # Take the lock first: a stalled write that finished after this removal would bring its command back. Open the
-        # file read-only, so that a read-only disk causes no error unless there is something to remove.
+        # Take the lock before reading the commands. Otherwise a stalled write could finish after this removal, and
+        # bring its command back. Open the file read-only at first, so that a read-only disk causes no error unless
+        # there is something to remove.
         with _open(path, os.O_RDONLY) as reading:
             fcntl.flock(reading, fcntl.LOCK_EX)
             if is_abandoned.is_set():
@@ -189,7 +193,7 @@ class PendingCommands:
         except (FileNotFoundError, NotADirectoryError):
             return False
         except OSError:
-            if is_spare:  # the venue must run without access to the spare directory
+            if is_spare:  # an inaccessible spare directory must not stop the venue, so treat its file as missing
                 return False
             raise
         return True
@@ -200,14 +204,14 @@ class PendingCommands:
         if path == self.spare_path:
             self._make_spare_directory()
         with suppress(FileExistsError), _open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as created:
-            if os.geteuid() == 0:  # the venue must be able to read it
+            if os.geteuid() == 0:  # make the venue's user the owner, so that the venue can read the file
                 os.fchown(created, self._find_owner(), -1)
         with _open(path, os.O_RDWR) as descriptor:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
             yield descriptor
 
     def _make_spare_directory(self) -> None:
-        """Raise OSError unless the venue will trust what this process writes there."""
+        """Create the spare file's directory. Raises OSError if the venue would not trust a file in it."""
         directory, owner = self._spare_directory, self._find_owner()
         if os.geteuid() not in (0, owner):
             raise PermissionError(_OTHER_USER)
@@ -219,17 +223,17 @@ class PendingCommands:
         sync_directory(SPARE_DIRECTORY)
 
     def _is_spare_private(self) -> bool:
-        # The directory cannot be swapped after this check. Its parent has the sticky bit, so only the owner can replace
-        # it.
+        # Another user cannot replace the directory after this check. Its parent has the sticky bit, so only the
+        # directory's owner can rename or delete it.
         found = self._spare_directory.lstat()
         is_private = not found.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
         return stat.S_ISDIR(found.st_mode) and is_private and found.st_uid == self._find_owner()
 
     def _find_owner(self) -> int:
-        """Return the venue's Unix user ID, which is that of the run directory's owner.
+        """Return the venue's Unix user ID, which is the owner of the run directory.
 
-        The data directory itself may belong to root. Raises PermissionError if the owner cannot be read, and may differ
-        from the user of this process.
+        The data directory is no guide, because it may belong to root. Raises PermissionError if the owner cannot be
+        read, unless it is safe to assume that this process runs as the venue's user.
         """
         try:
             return self._run_dir.stat().st_uid
@@ -239,18 +243,19 @@ class PendingCommands:
                     return self.path.parent.stat().st_uid
             return os.geteuid()
         except OSError as error:
-            # An I/O error, unlike a permission error, shows that this user may enter the data directory, and so is
-            # taken to be the venue's user. That proves nothing for root, who may enter any directory.
+            # The owner cannot be read, so infer it. An error other than a permission error shows that this user may
+            # enter the data directory, so assume that this user is the venue's. Do not assume that of root, who may
+            # enter any directory.
             if isinstance(error, PermissionError) or os.geteuid() == 0:
                 raise PermissionError(_OTHER_USER) from error
             return os.geteuid()
 
 
 async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> _Result:
-    """Call `change` with a timeout. It receives an event, which is set once the caller has stopped waiting.
+    """Call `change` with a timeout, and pass it an event that is set once the caller has stopped waiting.
 
-    `change` must check the event after it gets the file's lock, and do nothing if it is set. A late change could undo
-    what the operator has done in the meantime.
+    `change` must check the event after it gets the file's lock, and do nothing if the event is set. A late change could
+    undo what the operator has done in the meantime.
     """
     is_abandoned = threading.Event()
     try:
@@ -320,7 +325,10 @@ def _encode(pending: PendingCommand) -> bytes:
 
 
 def _decode(slot: bytes) -> PendingCommand | None:
-    """Decode a slot. Return None if it is empty or torn. A torn write was never confirmed to the operator."""
+    """Decode a slot. Return None if it is empty or torn.
+
+    It is safe to ignore a torn slot, because the operator was never told that its command was stored.
+    """
     if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or (body := strip_checksum(slot)) is None:
         return None
     return msgspec.json.decode(bytes(body).rstrip(b"\0"), type=PendingCommand)

@@ -2,12 +2,12 @@
 
 It is not enough to read the pending commands when the sequencer starts. A sequencer that was frozen, or whose disk
 stalled, resumes without a restart, and would go straight on with the queued orders. So before the sequencer appends a
-peer's records, it checks for pending commands, unless it has done so within the last CHECK_INTERVAL_NS. The operator's
-command waits for the same interval before it reports that it is pending. No order can overtake it after that.
+peer's records, it checks for pending commands, unless it has done so within the last CHECK_INTERVAL_NS. The operator is
+told that a command is pending only after the same interval has passed. From then on, no order can overtake the command.
 
-A command stays pending until its record is durable. If the sequencer crashes before it has removed the command, it
-appends it again, and the matcher rejects the repeat. A repeat cannot undo an `unkill` or a `resume`, because those
-remove the pending command first.
+A command stays pending until its record is durable. If the sequencer crashes before it has removed the command, its
+next start appends the command again, and the matcher rejects the repeat. A repeat cannot undo an `unkill` or a
+`resume`, because those remove the pending command first.
 """
 
 import asyncio
@@ -98,8 +98,8 @@ class PendingPublisher:
             return
         self._checked_at = now
         try:
-            # Reread while any command is waiting. It may have been removed since, and a removal does not change the
-            # stamp.
+            # Reread the commands if the stamp has changed, which shows that one was added. Also reread while any
+            # command is waiting: it may have been removed since, and a removal does not change the stamp.
             if self._waiting or self._commands.read_stamp() != self._stamp:
                 self._read()
             self._problem = ""
@@ -108,7 +108,7 @@ class PendingPublisher:
                 self._problem = reason_of(error)
                 log.error("pending commands cannot be read", reason=self._problem)
             self._stamp, self._waiting = b"", []
-            with suppress(OSError):  # the spare file exists for this case, so still try to read it
+            with suppress(OSError):  # the main file may be on a broken disk, so try the spare file alone
                 self._waiting = [it for it in self._commands.read_spare() if it not in self._appended]
         self._append_waiting()
 

@@ -68,7 +68,7 @@ class PollResult:
     is_stopped: bool = False
     """Whether the process is certainly not running. One that is hung or cut off may still run."""
     record: RecordInProgress | None = None
-    """The record that keeps the process from answering, if any."""
+    """The log record that the process is busy applying, if that is why it does not answer."""
 
 
 NOT_POLLED = PollResult(None, "not polled yet", None)
@@ -90,7 +90,8 @@ class StatusPoller:
             for node in dict.fromkeys(filter(None, nodes.values())):
                 names = [name for name in nodes if nodes[name] == node]
                 polls.append(partial(self._poll_node, node, names, group))
-            # The polls are spread over the interval. Simultaneous polls would delay orders by milliseconds.
+            # Spread the polls over the interval. If all processes built their status at once, orders would be delayed
+            # by milliseconds.
             for number, poll in enumerate(polls):
                 group.create_task(_repeat(poll, time.monotonic() + INTERVAL_S * number / len(polls)))
 
@@ -131,7 +132,7 @@ async def _repeat(poll: Callable[[], Awaitable[None]], first_due: MonotonicSecon
 
 
 def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> dict[str, _Status]:
-    """Return the documents of one kind, by process name."""
+    """Return each process's status of the type `kind`, by process name. A process without one is left out."""
     return {name: part for name, result in polled.items() if (part := find_part(result.status, kind)) is not None}
 
 
@@ -195,10 +196,10 @@ def list_indexers(config: ProcessConfig) -> list[str]:
 
 
 def select_indexer(config: ProcessConfig, polled: Mapping[str, PollResult]) -> IndexerStatus | None:
-    """Return the status of the indexer from which to report the partitions, or None if no indexer responds.
+    """Choose the indexer that is to describe the partitions, and return its status. Return None if none responds.
 
-    The indexer of this process's own node is preferred if it is ready. That holds even if it reaches no leader: the
-    node then cannot trade, and its health must show that.
+    The indexer of this process's own node is preferred if it is ready, even if it reaches no leader. A node without a
+    leader cannot trade, and its health must show that.
     """
     statuses = (find_part(polled.get(name, NOT_POLLED).status, IndexerStatus) for name in list_indexers(config))
     own = None if config.node is None else config.nodes[config.node].indexer
@@ -245,7 +246,10 @@ def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
 
 
 def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> str:
-    """Explain why a partition has no leader. `suspect` is its last leader if an election is overdue, or else None."""
+    """Explain why a partition has no leader.
+
+    `suspect` is the server that last led the partition if the election is overdue, and None otherwise.
+    """
     full = [store.server for store in list_stores(polled) if store.is_stopped or not store.free_bytes]
     if full:
         return f"has no leader: the store is full on {', '.join(full)}"
@@ -325,7 +329,7 @@ class PartitionPoller:
         """Whether any process responded to the last poll."""
 
     async def poll(self) -> list[PartitionStatus] | None:
-        """Return the status of every partition, or None if that of any is unknown."""
+        """Return the status of every partition, or None if any partition's status is unknown."""
         is_clustered = select_engine(self._config).is_clustered
         return await (self._poll_indexers() if is_clustered else self._poll_sequencers())
 

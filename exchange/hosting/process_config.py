@@ -33,7 +33,10 @@ INDEXER = "indexer"
 """The role kind that maintains the logs of a JetStream venue. Each node runs one, named `indexer-NODE`."""
 DECODER_SERVICE = "decoders"
 SERVICES = ("committer", "sequencer", INDEXER, DECODER_SERVICE, "gateway", "ledger", "monitor", AUDITOR)
-"""The services, in start order. They stop in reverse, so that the others' final records become durable."""
+"""The services, in start order.
+
+They stop in reverse order, so that the log is still running to make the last records of the other services durable.
+"""
 _Group = TypeVar("_Group")
 
 
@@ -148,7 +151,10 @@ class GatewayEntry:
 
     @property
     def serves_reports(self) -> bool:
-        """Whether a port needs the user partitions. A gateway with only market data is not woken by orders."""
+        """Whether any port sends reports, so that the gateway must read the user partitions.
+
+        A gateway with only a market data port does not read them, so that orders do not wake it.
+        """
         return set(self.ports) != {"market_data"}
 
 
@@ -185,7 +191,7 @@ class MonitorEntry:
     trusted_proxies: tuple[str, ...] = ()
 
     def list_running(self, service: str) -> list[str]:
-        """Return the processes that run a service. The service must have the name of its role, as `gateway` does."""
+        """Return the processes that run a service. `service` must also be the name of a role, as `gateway` is."""
         return [process for process, roles in self.roles.items() if service in roles]
 
     def list_readers(self) -> list[tuple[str, Role]]:
@@ -291,8 +297,8 @@ PERMANENT_PATTERNS = (*STARTUP_STREAMS, plans.STREAM, plans.REQUESTS)
 def build_retention(config: ProcessConfig) -> Retention:
     """Build the retention policy.
 
-    Retention must wait for the checkpoints of every configured replica. The access table shows which those are, because
-    each replica may write to a checkpoint stream.
+    Retention must wait for the checkpoints of every configured replica. The replicas are found in the access table,
+    which gives each of them write access to its own checkpoint stream.
     """
     named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
     return Retention(

@@ -49,7 +49,8 @@ class RecordServer:
             listener.bind(address)
         path.chmod(0o600)
         listener.listen()
-        # Use a plain signal handler. One that was added to the event loop would not run until the record had finished.
+        # Use `signal.signal`, and not the event loop's `add_signal_handler`. The record blocks the loop, so a handler
+        # on the loop would not run until the record had finished.
         signal.signal(_INTERRUPT, lambda *_: self._interrupt())
         threading.Thread(target=self._serve, args=(listener,), name="records", daemon=True).start()
 
@@ -69,7 +70,8 @@ class RecordServer:
         current = next(filter(None, (replica.find_record() for replica in self._list_replicas())), None)
         if current != self._seen:
             self._seen, self._seen_at = current, time.monotonic()
-        # Reply before interrupting. The send fails if the client has timed out, so a stale request interrupts nothing.
+        # Reply before interrupting. If the client has already timed out, the send raises, and so its stale request
+        # interrupts nothing.
         connection.sendall(msgspec.json.encode(current))
         if unwanted is not None and unwanted == current and time.monotonic() - self._seen_at >= _LONG_S:
             self._unwanted = unwanted

@@ -46,21 +46,23 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     try:
         await service.wait([follower.failed])
     except OSError as error:
-        # Never write after a disk failure. Once there is free space, a restart determines what is durable.
+        # After a disk error, it is unknown which writes are durable, so write no more. Wait for free space and exit.
+        # The restart then reads the log to find out what it has.
         log.error("log failed", reason=reason_of(error))
         await service.wait_for_free_space(disk, follower.log.directory, limits.log_free_bytes)
         return 1
     finally:
         scrubbing.cancel()
         server.close()
-        follower.close()  # also on cancellation, which follows the stop of a sequencer in the same process
+        # Close the log even if this service is cancelled, as it is when a sequencer in the same process stops.
+        follower.close()
     return 0
 
 
 def _check_disk(config: ProcessConfig) -> None:
     """Check that the committer's directory is on its accepted disk, and is not an empty mount point.
 
-    Raises a retryable LogError if not, because the disk may still be mounted. Also raises OSError.
+    Raises LogError if not. The error is retryable, because the right disk may be mounted later. Also raises OSError.
     """
     entry, data_dir = config.committers[config.name], Path(config.data_dir)
     directory = Path(entry.directory)

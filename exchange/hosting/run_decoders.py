@@ -46,7 +46,7 @@ Driver = DecoderDriver | ClockDriver
 INTERRUPTION_S = 60
 """The seconds for which an interrupted replica waits for its record to be quarantined, before it retries the record.
 
-The quarantine may never come, because the operator's command may have been refused, or may have died.
+The wait is limited because the quarantine may never come: the operator's command may have been refused or killed.
 """
 
 
@@ -57,8 +57,8 @@ async def run_decoders(config: ProcessConfig, service: Service) -> int:
         if service.stop_requested.done():
             return 0
         if decision is not None and not isinstance(decision, PositionQuarantined):
-            return EXIT_RESTART  # only a new process loads another version
-        gc.collect()  # nothing else would free the former replicas if collection is disabled
+            return EXIT_RESTART  # the active version has changed, and only a new process can load other code
+        gc.collect()  # free the old replicas, which have reference cycles; automatic collection may be off
 
 
 async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDecision | None:
@@ -123,7 +123,7 @@ class _Decoders:
         """Start the decoders among `drivers`, applying the operator decisions recorded so far."""
         decoders = [driver for driver in drivers if isinstance(driver, DecoderDriver)]
         if not decoders:
-            return  # only clocks are left, which have no access to the command partition
+            return  # the process runs only clocks, which may not read the decisions in the command partition
         await self._decisions.read()
         self._drivers = decoders
         for driver in decoders:
@@ -136,10 +136,13 @@ class _Decoders:
         if decisions.version == version:
             await driver.start(decisions)
             return
-        # Two versions must never write into one stream.
+        # The installed version is not the active one, so keep this replica stopped until its version is activated. Two
+        # versions must never write to the same stream.
         self._waiting.append(driver)
         active = "none is" if decisions.version is None else f"{decisions.version} is"
-        if decisions.version_ranges:  # in a new venue, a container may start before the first activation
+        # Do not warn if no version has ever been active. In a new venue, it is normal for a container to start before
+        # the first activation.
+        if decisions.version_ranges:
             log.warning(
                 "version is not active", decoder=kind, partition=partition, installed=version, active=decisions.version
             )
@@ -161,7 +164,9 @@ class _Decoders:
                 self.decision = decision
                 self._restart()
             elif isinstance(self.decision, PositionQuarantined):
-                self.decision = decision  # the later decision may need a new process, unlike a quarantine
+                # A restart is already due for a quarantine, which only restarts the replicas inside this process. Keep
+                # the later decision instead, because it may require a new process.
+                self.decision = decision
 
     def _retry_later(self) -> None:
         self.close()
@@ -172,7 +177,7 @@ class _Decoders:
             self.restart_due.set_result(None)
 
     def close(self) -> None:
-        """Cancel the restart that follows an interruption."""
+        """Cancel the timer that would restart the replicas after an interrupted record."""
         if self._retry is not None:
             self._retry.cancel()
 
@@ -238,8 +243,8 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
         limits=config.limits.select(CheckpointLimits),
         encode=encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process,
         interval_ms=spec.limit_interval(stream_limits.delivery_interval_ms),
-        # Show the supervisor that the process is not hung. One batch of busts or of function calls can take longer than
-        # hang_timeout_s.
+        # Touch the status socket while applying records, to show the supervisor that the process is not hung. One batch
+        # of busts or of function calls can block status replies for longer than hang_timeout_s.
         on_progress=partial(mark_progress, config.status_path),
         has_ticks=_has_ticks,
         history_s=stream_limits.history_s,

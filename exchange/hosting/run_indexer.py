@@ -41,12 +41,15 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         await service.wait([indexer.failed])
     except LogError as error:
         log.error("log cannot be used", reason=reason_of(error))
-        # Two errors are worth a restart. JetStream may be enabled again, and an indexer whose unread records were
-        # removed by retention resumes from the last index entry.
+        # Exit with 1, so that the supervisor restarts the process, for two temporary errors. If JetStream was
+        # disabled, it may be enabled again. If retention has removed records that the indexer had yet to read, the
+        # restarted indexer resumes from the last index entry.
         return 1 if isinstance(error, HistoryRemovedError | JetStreamDisabledError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))
-        return 1  # the servers may accept this process later, for example once they have reloaded their configs
+        # Exit with 1 to be restarted. The NATS servers may accept this process later, for example once they have
+        # reloaded their configs.
+        return 1
     finally:
         await indexer.close()
     return 0

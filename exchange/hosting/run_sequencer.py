@@ -84,7 +84,8 @@ async def run_sequencer(
     publisher = PendingPublisher(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
     try:
         publisher.start()
-    except OSError as error:  # orders must not trade while a kill switch may be pending
+    except OSError as error:
+        # Refuse to start. The unreadable file may hold a kill switch, which must be sequenced before any order.
         log.error("pending commands cannot be read", reason=reason_of(error))
         sequencer.close()
         return 1

@@ -30,16 +30,16 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
 
 
 def has_request(data_dir: Path | str) -> bool:
-    """Return whether the request file exists, even if the plan log already has its record. Never raises.
+    """Return whether the request file exists, even if the plan log already has the safe mode record. Never raises.
 
-    A disk error counts as no request. The monitor must still serve kill switches then, and one node's broken disk must
-    not stop a whole cluster.
+    A disk error counts as no request. The monitor must still serve kill switches on a broken disk, and one node's disk
+    must not stop a whole cluster.
     """
     return os.path.exists(f"{data_dir}/{_NAME}")  # noqa: PTH110 - Path.exists raises for a broken disk, and is slow
 
 
 def load_request(data_dir: Path) -> SafeModeRequest | None:
-    """Return the stored request, if there is one. A damaged file counts too."""
+    """Return the stored request, or None if there is none. A damaged file still counts as a request."""
     try:
         return msgspec.json.decode((data_dir / _NAME).read_bytes(), type=SafeModeRequest)
     except FileNotFoundError:
@@ -50,6 +50,8 @@ def load_request(data_dir: Path) -> SafeModeRequest | None:
 
 def remove_request(data_dir: Path) -> None:
     """Remove the request durably, so that a crash cannot bring safe mode back. Raises OSError."""
-    if has_request(data_dir):  # check first: on a cluster, the operator's host may have no data directory
+    # Check first, because the sync would fail without a data directory. In a cluster, the operator's host may have
+    # none.
+    if has_request(data_dir):
         (data_dir / _NAME).unlink(missing_ok=True)
         sync_directory(data_dir)

@@ -4,10 +4,12 @@ The committer's directory may be an empty mount point, or an old disk that has s
 copied there would count as durable, while the real disk fell behind unnoticed. A recovery from the real disk would then
 lose them.
 
-So a directory gets a number when it is accepted. The number is stored both there and in the data directory, and a
-committer refuses a directory whose number is lower than the data directory's. A higher number is allowed, so that the
-second disk is still accepted if the data directory is lost or rolled back. For the same reason, the committer's file is
-written first: a crash between the two writes never causes a refusal.
+So a committer's directory gets a number when it is accepted. The number is stored both in that directory and in the
+venue's data directory. A committer refuses its directory if the number there is lower than in the data directory.
+
+A higher number is allowed, so that the second disk is still accepted if the data directory is lost or rolled back. A
+new number is written to the committer's directory first. A crash between the two writes then leaves the higher number
+there, and causes no refusal.
 """
 
 import time
@@ -29,7 +31,8 @@ def explain_unknown_disk(data_dir: Path, committer: str, directory: Path) -> str
         return ""
     if not has_log(directory):
         return "has no copy of the log"
-    return "is not the disk that the venue has last used" if recorded else ""  # release 1.4 wrote no numbers
+    # If the data directory has no number, allow any directory that has a log. Release 1.4 wrote no numbers.
+    return "is not the disk that the venue has last used" if recorded else ""
 
 
 def check_usable_disk(directory: Path) -> None:
@@ -44,7 +47,9 @@ def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:
     record = _locate_record(data_dir, committer)
     own, recorded = _load_number(directory / _NUMBER_FILE), _load_number(record)
     if not own or own < recorded:
-        own = max(time.time_ns(), recorded + 1)  # use the time, because a restore would reset a counter
+        # Derive the new number from the time. A counter would go back with a restore of the data directory, and could
+        # then repeat the number of an old disk.
+        own = max(time.time_ns(), recorded + 1)
         _save_number(directory / _NUMBER_FILE, own)
     if own != recorded:
         _save_number(record, own)

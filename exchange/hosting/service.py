@@ -28,8 +28,8 @@ EXIT_RESTART = 75
 EXIT_NO_RESTART = 78
 """Exit code that tells the supervisor not to restart: the log is damaged, lost or does not fit the config.
 
-Every other failure is retried. A retry in this case could open a log that the operator is still repairing, or accept a
-replacement log without the operator's consent.
+A restart could open a log that the operator is still repairing, or accept a replacement log without the operator's
+consent. The supervisor restarts a process after every other failure.
 """
 
 
@@ -39,7 +39,7 @@ class Process:
     def __init__(self, config: ProcessConfig) -> None:
         self.config = config
         self.memory = MemoryServer() if "sequencer" in config.services and len(config.services) > 1 else None
-        """The in-memory transport to the process's own sequencer. None if it has no sequencer, or nothing else."""
+        """The in-memory transport to the process's own sequencer. None if it has no sequencer, or no other service."""
         self.has_status = asyncio.Event()
         """Set once any service can be asked for its status."""
         self.replicas: tuple[DecoderDriver, ...] = ()
@@ -76,7 +76,10 @@ class Service:
             self.stop_requested.set_result(None)
 
     async def wait_for_free_space(self, disk: Disk, directory: Path, least_bytes: int) -> None:
-        """Wait until `directory` has `least_bytes` free, or a stop is requested. An earlier restart would fail."""
+        """Wait until `directory` has `least_bytes` free, or a stop is requested.
+
+        A service calls this before it exits on a full disk, because its restart would only fail again.
+        """
         while disk.free_bytes(directory) < least_bytes and not self.stop_requested.done():
             await asyncio.wait((self.stop_requested,), timeout=1.0)
 

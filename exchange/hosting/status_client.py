@@ -29,14 +29,15 @@ _SAVE_TIMEOUT_S = 10.0
 _NETWORK_S = 0.5
 """The seconds that are added to the timeout of a request to another node.
 
-That node's supervisor then times out first and says so. Otherwise a hung process would look like a lost node.
+If the process hangs, that node's supervisor then times out first, and replies that it has. Otherwise the caller would
+get no reply, and could not tell a hung process from a lost node.
 """
 _TIMED_OUT, _NOT_RUNNING = b"timed out", b"not running"
 """The replies that a supervisor sends if it cannot get a status document."""
 
 
 class NodeUnreachableError(ConnectionError):
-    """A node's supervisor does not reply. The caller puts the process's name in front of the message."""
+    """A node's supervisor does not reply. The message has no subject: the caller puts the process's name in front."""
 
 
 class _StatusRequest(msgspec.Struct, array_like=True, tag=1):
@@ -211,7 +212,7 @@ async def relay_statuses(operator: ProcessConfig, node: str | None, processes: C
 
     async def read(request: _StatusRequest | _BookRequest | _RecordRequest | _BackupRequest, timeout_s: float) -> bytes:
         try:
-            if isinstance(request, _BackupRequest):  # in a thread, because the disk may have stalled
+            if isinstance(request, _BackupRequest):  # write in a thread, so that a stalled disk cannot block the loop
                 await asyncio.to_thread(save_backup_time, Path(operator.data_dir), request.completed)
                 return b"saved"
             if isinstance(request, _StatusRequest) and (request.socket == NODE or request.socket in processes):

@@ -13,7 +13,10 @@ from exchange.telemetry.log import hide_routine_events
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
 """The environment variable in which a supervisor passes its process ID to a child. The pytest fixture does too."""
 STOP_GATEWAY = signal.SIGURG
-"""The signal that tells a process to stop only its gateway. SIGURG is ignored until a handler is installed."""
+"""The signal that tells a process to stop only its gateway.
+
+SIGURG is ignored by default, so it does no harm if it arrives before the process has installed its handler.
+"""
 _POLL_S = 0.25
 
 
@@ -25,7 +28,7 @@ def exit_with_supervisor() -> None:
     """
     supervisor = os.environ.pop(SUPERVISOR_PID, None)
     if supervisor is not None:
-        hide_routine_events(is_hidden=True)  # the supervisor reports the start
+        hide_routine_events(is_hidden=True)  # the supervisor reports the start, so the child need not
         die_with_parent(int(supervisor))
         if os.getppid() != int(supervisor):
             sys.exit(f"the supervisor, pid {supervisor}, exited while this process was starting")
@@ -51,9 +54,10 @@ def handle_hangup(callback: Callable[[], None]) -> None:
         else:
             callback()
 
-    # When a terminal closes, the kernel sends SIGHUP only to the session leader. An interactive shell forwards it to
-    # its jobs, but `make` does not (`ssh -t HOST make run`). So poll the terminal if this process is in the leader's
-    # process group. A shell's jobs have their own groups and do not poll, so `disown` still works.
+    # When a terminal closes, the kernel sends SIGHUP only to the session leader. An interactive shell forwards the
+    # signal to its jobs, but `make` does not (`ssh -t HOST make run`). So if this process is in the leader's process
+    # group, it polls the terminal instead of relying on the signal. A job of an interactive shell is in a group of its
+    # own and does not poll, so it can still outlive the terminal after `disown`.
     if os.getpgrp() == os.getsid(0) and _has_terminal():
         poll_terminal()
 

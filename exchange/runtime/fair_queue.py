@@ -48,7 +48,7 @@ class FairQueue:
     async def take_turn(self, holder: str) -> AsyncIterator[None]:
         """Wait for a turn, and keep it until the `async with` block ends.
 
-        If a slot is free, entering the block does not yield to the event loop. Leaving it never does.
+        If a slot is free, entering the block does not yield to the event loop. Leaving the block never yields.
         """
         granted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(holder, deque()).append(granted)
@@ -89,7 +89,10 @@ class PacedQueue:
         self._queue = FairQueue()
         self._pacer = Pacer(percent, clock)
         self._mapping = FairQueue(sys.maxsize)
-        """Runs each holder's `map_slices` calls one at a time, so that they keep only one copy of items in memory."""
+        """A queue that runs each holder's `map_slices` calls one at a time.
+
+        Each running call makes a copy of its items, so this limits a holder to one copy in memory.
+        """
 
     def count(self, holder: str) -> int:
         """Return the number of a holder's requests that have a turn or wait for one."""

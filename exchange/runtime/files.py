@@ -59,12 +59,12 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
     path = path.resolve()
     device = path.stat().st_dev
     for parent in path.parents:
-        if parent.stat().st_dev != device:  # the entry of a mount point belongs to another file system
+        if parent.stat().st_dev != device:  # stop at the mount point: the parents above it are on another file system
             break
         try:
             with _open_directory(parent) as descriptor:
-                # A plain fsync is enough, and much faster than `sync_file` on macOS. The next `sync_file` of anything
-                # in `path` flushes the drive's cache, and these entries with it.
+                # Use a plain fsync, which on macOS is much faster than `sync_file`, but leaves the entries in the
+                # drive's cache. That is enough: the next `sync_file` of anything in `path` flushes the whole cache.
                 os.fsync(descriptor)
         except OSError as error:
             # Skip a parent that cannot be synced: we may lack read permission, and the root of macOS is read-only.
@@ -78,7 +78,7 @@ def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
     Unlike `Path.glob`, this raises for an unreadable directory. Otherwise another user's log would seem not to exist.
     """
     try:
-        names = os.listdir(directory)  # noqa: PTH208 - sorting and matching paths is many times slower
+        names = os.listdir(directory)  # noqa: PTH208 - strings sort and match many times faster than Path objects
     except (FileNotFoundError, NotADirectoryError):
         return []
     return [directory / name for name in sorted(fnmatch.filter(names, pattern))]
@@ -86,11 +86,13 @@ def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
 
 def check_writable(directory: Path) -> None:
     """Raise OSError unless this user can write a file in a directory, or create the directory. Leaves no file."""
-    if not directory.is_symlink():  # do not resolve a dangling link: mkdir cannot create its target through it
+    # Leave a symbolic link unresolved, so that the probe fails if the link is dangling. A later mkdir would fail too,
+    # because it cannot create a link's target.
+    if not directory.is_symlink():
         directory = directory.resolve()
     existing = next(filter(os.path.lexists, (directory, *directory.parents)))
     with tempfile.TemporaryFile(dir=existing, buffering=0) as probe:
-        probe.write(b"\n")  # a full disk may still have room for an empty file
+        probe.write(b"\n")  # write a byte, because a full disk may still have room for an empty file
 
 
 def write_private_file(path: Path, text: str, owner: int | None = None) -> None:
@@ -100,7 +102,7 @@ def write_private_file(path: Path, text: str, owner: int | None = None) -> None:
     """
     if not path.parent.is_dir():
         make_directory(path.parent)
-    # The name is random, because containers that share a data directory may write the same file at the same time.
+    # Give the temporary file a random name. Containers that share a data directory may write the same file at once.
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
     try:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
@@ -126,7 +128,8 @@ def make_output_private() -> None:
         return
     with suppress(OSError):
         os.fchmod(descriptor, stat.S_IMODE(mode) & ~_GROUP_AND_OTHERS)
-    if os.fstat(descriptor).st_mode & _GROUP_AND_OTHERS:  # the file is another user's, or its file system has no modes
+    # The chmod has no effect if the file is another user's, or if its file system has no modes.
+    if os.fstat(descriptor).st_mode & _GROUP_AND_OTHERS:
         print("warning: the output has a secret, and its file cannot be made private; move it", file=sys.stderr)
 
 
@@ -135,7 +138,7 @@ def warn_if_readable(path: Path, contents: str) -> None:
 
     A group-readable file gets no warning, because that is taken to be deliberate.
     """
-    with suppress(OSError):  # the code that reads the file reports this error
+    with suppress(OSError):  # if the file is inaccessible, the code that reads it reports the error
         mode = stat.S_IMODE(path.stat().st_mode)
         if mode & stat.S_IROTH and all(parent.stat().st_mode & stat.S_IXOTH for parent in path.resolve().parents):
             problem = f"has {contents}, and every user can read it (mode {mode:04o})"

@@ -63,12 +63,13 @@ class Installation:
                 touched = path.stat().st_ctime_ns
                 if touched > self._started and touched != file.touched:
                     if _hash(path, file.digest.partition("=")[0]) != file.digest:
-                        return f"{path} has been replaced"  # no rotation, so every call reports it until it is fixed
+                        # Leave this file at the front of the queue, so that every call reports it until it is fixed.
+                        return f"{path} has been replaced"
                     self._files[0] = file._replace(touched=touched)
                 self._files.rotate(-1)
         except (FileNotFoundError, NotADirectoryError) as error:
             return f"{error.filename} has been removed"
-        except OSError:  # such as a lack of descriptors, which says nothing about the file
+        except OSError:  # an error such as a lack of descriptors does not show a change, so skip the file
             self._files.rotate(-1)
         return ""
 

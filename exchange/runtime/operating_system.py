@@ -31,7 +31,7 @@ from exchange.runtime.files import sync_file
 USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
 
 UNSENT_BYTES = 16_384
-"""The unsent bytes that `limit_unsent_bytes` lets the kernel queue. They take half a second at 0.25 Mbit/s."""
+"""The most unsent bytes that `limit_unsent_bytes` lets the kernel queue: half a second's worth at 0.25 Mbit/s."""
 
 _POLL_S = 0.05
 """How often a fallback checks whether a process has exited."""
@@ -72,7 +72,9 @@ def raise_descriptor_limit() -> None:
         return
     highest = _MAX_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, _MAX_DESCRIPTORS)
     for limit in (highest, _MACOS_OPEN_MAX):
-        with suppress(ValueError, OSError):  # macOS may allow less than its hard limit, and some sandboxes no change
+        # If the call fails, try the next limit. macOS may allow less than the hard limit that it reports, and some
+        # sandboxes allow no change at all.
+        with suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, limit), hard))
             return
 
@@ -83,11 +85,12 @@ def close_descriptors(keep: int) -> None:
     The highest open descriptor is looked up in /dev/fd. Closing every number up to the limit on open files would be too
     slow: that limit may be infinite, and most systems try each number in turn.
     """
-    os.closerange(3, keep)  # first, because the listing needs a free descriptor
+    os.closerange(3, keep)  # close these first, because listing /dev/fd needs a free descriptor
     listed = []
     with suppress(OSError):
-        listed = [int(name) for name in os.listdir("/dev/fd")]  # noqa: PTH208 - a fork should run little code
-    is_complete = keep in listed  # FreeBSD lists only the standard streams
+        listed = [int(name) for name in os.listdir("/dev/fd")]  # noqa: PTH208 - avoid pathlib in a forked child
+    # The listing is incomplete if it lacks `keep`, as on FreeBSD, which lists only the standard streams.
+    is_complete = keep in listed
     os.closerange(keep + 1, max(listed) + 1 if is_complete else _MAX_DESCRIPTORS)
 
 
@@ -101,7 +104,7 @@ def alias_directory(directory: Path) -> Iterator[str]:
         finally:
             os.close(descriptor)
     else:
-        link = Path(f"/tmp/ordinal-{os.urandom(8).hex()}")  # TMPDIR can itself be too long
+        link = Path(f"/tmp/ordinal-{os.urandom(8).hex()}")  # not in TMPDIR, whose path can itself be too long
         link.symlink_to(directory.absolute())
         try:
             yield str(link)
@@ -128,8 +131,8 @@ async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Pa
     with ExitStack() as stack:
         address = stack.enter_context(unix_address(path))
         server = await asyncio.get_running_loop().create_unix_server(protocol_factory, address)
-        # Keep the directory's alias for as long as the server exists. Since Python 3.13, a server unlinks its address
-        # when it closes.
+        # Keep the directory's alias for as long as the server exists. Since Python 3.13, a server unlinks its socket
+        # file when it closes, and it finds the file through this alias.
         weakref.finalize(server, stack.pop_all().close)
     path.chmod(0o600)
     return server
@@ -294,7 +297,7 @@ async def wait_for_exit(child: "subprocess.Popen[bytes]") -> int:
 def open_pidfd(pid: int) -> int:
     """Open a descriptor that becomes readable when the process exits, on Linux only. Raise OSError on failure.
 
-    Python builds that also target old systems, such as conda's, lack os.pidfd_open.
+    This makes the system call directly, because some Python builds, such as conda's, lack `os.pidfd_open`.
     """
     descriptor = int(_libc.syscall(_PIDFD_OPEN, pid, 0))
     if descriptor < 0:
@@ -368,7 +371,7 @@ def find_process(program: str, file: Path) -> int | None:
 
 
 def _is_same_file(one: Path, other: Path) -> bool:
-    """Compare by name, because the file may have been replaced since a process read it."""
+    """Compare two paths by name and directory. The inode would differ if the file has been replaced since."""
     return one.name == other.name and one.parent.samefile(other.parent)
 
 
@@ -382,7 +385,9 @@ def suspend_process(pid: int) -> bool:
     try:
         os.kill(pid, 0)
         if b"T" not in states.values():
-            os.kill(pid, signal.SIGCONT)  # discards a pending SIGSTOP, which would absorb the new one
+            # Send SIGCONT first, to discard an earlier SIGSTOP that is still pending for a stuck thread. The kernel
+            # would otherwise drop the new SIGSTOP as a duplicate.
+            os.kill(pid, signal.SIGCONT)
             os.kill(next((thread for thread, state in states.items() if state == b"S"), pid), signal.SIGSTOP)
     except OSError:
         return False

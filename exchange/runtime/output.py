@@ -31,7 +31,10 @@ _HANDOVER_S = 0.002
 While the reader keeps up, each line is therefore written before `write` returns, and a crash loses none.
 """
 _EXIT_S = 1.0
-"""How long an exiting process waits for its queued lines, in seconds from the start of the write in progress."""
+"""The longest time for which an exiting process waits for its queued lines, in seconds.
+
+It counts from the start of the write in progress, so a stream that has long been blocked does not delay the exit.
+"""
 
 
 class OutputQueue(io.RawIOBase):
@@ -71,7 +74,9 @@ class OutputQueue(io.RawIOBase):
         The thread writes them in one system call, so that the lines of several processes do not interleave.
         """
         lines = bytes(data)
-        if self._is_finished:  # do not take the lock: the exiting interpreter may have ended the thread holding it
+        # The process is exiting, so write directly, and only if that would not block. Do not take the lock: the exiting
+        # interpreter may have ended the writer thread while it held the lock.
+        if self._is_finished:
             if not self._queue and select.select([], [self._descriptor], [], 0)[1]:
                 _write_all(self._descriptor, lines)
             return len(lines)
@@ -94,7 +99,8 @@ class OutputQueue(io.RawIOBase):
             self._is_finished = True
 
     def _write_forever(self) -> None:
-        # With `stty tostop`, SIGTTOU would otherwise suspend a process that is not in the terminal's foreground.
+        # Block SIGTTOU. With `stty tostop`, that signal would suspend a background process as soon as it wrote to the
+        # terminal.
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTTOU])
         while True:
             with self._changed:
@@ -108,7 +114,9 @@ class OutputQueue(io.RawIOBase):
                 has_room = is_written and self._queued_bytes < OUTPUT_QUEUE_BYTES // 2
                 unreported = self.dropped_lines - self._reported_lines if has_room else 0
                 self._reported_lines += unreported
-            if unreported:  # before the entry is removed, so that `finish` also waits for the warning
+            # Report the dropped lines before removing this entry. `finish` returns once the queue is empty, and must
+            # wait for the warning too.
+            if unreported:
                 self._on_dropped(unreported)
             with self._changed:
                 self._queue.popleft()

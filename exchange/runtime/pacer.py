@@ -15,14 +15,20 @@ from typing import Any
 from exchange.runtime.times import SECOND_NS, MonotonicNs
 
 _SHORTEST_PAUSE_NS = 1_000_000
-"""The shortest pause between turns, which is the resolution of the loop's timers. Shorter ones are added up."""
-_BURST_NS = 5_000_000
-"""The largest burst of work that a coroutine in `meter` can earn by being idle.
+"""The shortest pause between turns, which is the resolution of the loop's timers.
 
-This lets the coroutine get its full share even if a busy event loop wakes it late.
+Shorter pauses are put off until they add up to this much.
+"""
+_BURST_NS = 5_000_000
+"""The most work, in nanoseconds, that a coroutine in `meter` may do without a pause after it has been idle.
+
+A busy event loop may wake the coroutine late. This burst lets it make up for the delay, and get its full share.
 """
 _MIN_BATCH_NS = 100_000
-"""The minimum charge for a batch. In simulated time work takes no time, so `pause` would otherwise never yield."""
+"""The shortest duration that is charged for a batch of work.
+
+With a simulated clock, work takes no time. Without this minimum, `pause` would then never yield to the event loop.
+"""
 
 
 class Pacer:

@@ -4,5 +4,8 @@ import msgspec
 
 
 def matching(pattern: str, description: str | None = None) -> msgspec.Meta:
-    """Return the constraint that a whole text matches `pattern`. In Python, `$` alone would allow a final newline."""
+    """Return the constraint that a whole text matches `pattern`.
+
+    The lookahead is needed because Python's `$` also matches before a final newline.
+    """
     return msgspec.Meta(pattern=f"^(?:{pattern})$(?!\\n)", description=description)

@@ -56,7 +56,7 @@ def format_install_remedy(package: str) -> str:
     The command names this process's Python, because the `pip` on PATH may belong to another environment.
     """
     python, arguments = shlex.quote(sys.executable), f"--constraint constraints.txt {shlex.quote(package)}"
-    has_pip = find_spec("pip") is not None  # an environment that uv has created lacks it
+    has_pip = find_spec("pip") is not None  # an environment that uv has created has no pip
     command = f"{python} -m pip install {arguments}" if has_pip else f"uv pip install {arguments} --python {python}"
     return f"in the directory of Ordinal's constraints.txt, run: {command}"
 

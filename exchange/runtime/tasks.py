@@ -43,7 +43,7 @@ def fail_process(error: Exception) -> None:
 
 
 def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_process) -> asyncio.Task[_Result]:
-    """Start a task whose result is not awaited. Keep a reference to it, because the loop does not."""
+    """Start a task whose result is not awaited. Keep a reference to the task, because the loop does not."""
     task = asyncio.create_task(work)
     watch(task, on_failure)
     return task
@@ -66,9 +66,10 @@ def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
     try:
         error = future.exception()
     except asyncio.CancelledError:
-        # `exception()` is called even for a cancelled task, because raising the CancelledError makes the task drop its
-        # traceback. Since Python 3.14, that traceback can refer back to the task through the frames of `asyncio.wait`.
-        # Many processes have no garbage collector to free such a cycle.
+        # Let `exception()` raise for a cancelled task, instead of checking `cancelled()` first. Raising makes the task
+        # drop its CancelledError, and the traceback with it. Since Python 3.14, that traceback can refer back to the
+        # task through the frames of `asyncio.wait`. This reference cycle would leak in the many processes that disable
+        # garbage collection.
         return
     if isinstance(error, Exception):
         on_failure(error)
@@ -114,7 +115,8 @@ async def limit_time(timeout_s: float | None, progress: Callable[[], object] = l
             yield
         finally:
             countdown.timer.cancel()
-            del countdown.timer  # many processes have no garbage collector to free a cycle
+            # Break the reference cycle between the countdown and its timer. Many processes disable garbage collection.
+            del countdown.timer
 
 
 class _Countdown:
@@ -156,7 +158,8 @@ def watch_process() -> asyncio.Future[str]:
 
     def on_thread_error(thread: threading.ExceptHookArgs) -> None:
         if (error := thread.exc_value) is not None:
-            # Logged here, because the loop may be waiting for the thread.
+            # Log the exception from this thread, and not through the event loop, which may be blocked waiting for this
+            # thread.
             loop.default_exception_handler({"message": "Exception in a thread", "exception": error})
             with suppress(RuntimeError):  # the loop is closed
                 loop.call_soon_threadsafe(fail, error)

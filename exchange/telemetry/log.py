@@ -126,7 +126,7 @@ def _render_text(_logger: object, _method: str, event: MutableMapping[str, Any])
 
 
 def _format_value(value: object) -> str:
-    """Return a plain word as it is, and anything else as JSON, which escapes a peer's control characters."""
+    """Return a plain word as it is, and anything else as JSON, so that control characters from a peer are escaped."""
     if isinstance(value, str) and value.isprintable() and value and not set(value) & set(' "='):
         return value
     return _escape(json.dumps(value, default=str))
@@ -141,8 +141,8 @@ class _AsyncioEvents(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         message = record.getMessage()
-        # The lines after the first name the task or the callback. Keep them unless there is a traceback, which does
-        # too.
+        # The message's first line says what happened, and the other lines identify the task or callback. A traceback
+        # identifies it too, so keep only the first line if there is a traceback.
         source = message.partition("\n")[0] if record.exc_info else message
         if record.levelno >= logging.ERROR:
             logger().error("unexpected error", source=source, exc_info=record.exc_info)
@@ -170,8 +170,8 @@ def set_up_logging(process: str, level: str = "info") -> None:
         logger_factory=lambda *_: _StderrLines(),
         cache_logger_on_first_use=True,
     )
-    # A command hides its log with the level "critical". Install no handler then, so that Python itself prints asyncio's
-    # exceptions to stderr.
+    # A CLI command sets the level "critical" to hide its log, and that would hide asyncio's exceptions too. So install
+    # no handler at that level. Python then prints those exceptions to stderr itself.
     logging.getLogger("asyncio").handlers = [] if level == "critical" else [_AsyncioEvents()]
 
 

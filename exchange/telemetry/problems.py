@@ -81,9 +81,9 @@ class Condition(Flag):
 class Problem(Struct, frozen=True):
     """One fault that a health check has found. `text` is for people, and `unmet` has the conditions that it breaks.
 
-    `subject` is the name in the alert, and defaults to the name of the check. Checks that share a fault give the same
-    subject, and so raise only one alert. An example is the replicas of one dead process. A subject must come from the
-    config, never from traffic.
+    `subject` is the name in the alert, and defaults to the name of the check. Checks that fail for the same fault give
+    the same subject, and so raise only one alert. For example, the checks of all replicas in a dead process share one
+    subject. A subject must come from the config, and never from a client's input.
     """
 
     code: Code

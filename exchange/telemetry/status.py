@@ -1,7 +1,7 @@
 """The status documents that processes serve on their status sockets.
 
-A position or a level is an end, which is a count of records, unless its field is said to be in log bytes. Other units
-are in the field names. Counters start at 0 when the process starts.
+A field that holds a position or a level is an end: a count of records. The exceptions are documented as log bytes.
+Other units are in the field names. Counters start at 0 when the process starts.
 
 Give a new field a default, because processes of two releases run side by side during an upgrade.
 """
@@ -51,7 +51,7 @@ class ProcessStatus(Struct, kw_only=True):
     changed_files: str = ""
     """A description of an installed file that was replaced or removed since the process started, or ""."""
     certificate_problems: dict[str, str] = {}
-    """What is wrong with the TLS certificate of a service's ports, by code."""
+    """The problems with the TLS certificate of a service's ports: a description for each health `Code`."""
 
 
 # --- sequencers and committers
@@ -69,7 +69,7 @@ class PartitionStatus(Struct, omit_defaults=True):
     """The sequencing time of the last record."""
     venue_time: UtcNs = 0
     system_time: UtcNs = 0
-    """The reading of the system clock at the same moment as `venue_time`, which is derived from it."""
+    """The reading of the system clock from which `venue_time` was derived."""
 
 
 class ReplicaDifference(Struct):
@@ -86,7 +86,7 @@ class LogStatus(Struct):
     segments: int
     bytes: int
     unsettled_bytes: int
-    """The bytes that are appended but not yet durable. Other releases read this field by name."""
+    """The bytes that are appended but not yet durable. Do not rename the field: other releases read it by name."""
     free_bytes: int
     free_bytes_low: bool
     sync_us_p50: int
@@ -225,13 +225,16 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     absorbed: RecordCounts
     replica_differences: list[ReplicaDifference]
     replication: dict[str, ReplicationStatus]
-    """By partition."""
+    """The NATS servers that store each partition, by partition name."""
     damage: list[LogDamage] = []
     store: StoreStatus | None = None
-    """None if the node has no server of its own."""
+    """The store of the node's own NATS server, or None if the node has no server."""
     stall: DiskStall | None = None
     slow_servers: list[SlowServer] = []
-    """The slow servers of all nodes, because the status of a slow node itself may not reach the monitor."""
+    """The slow NATS servers of all nodes.
+
+    Every indexer lists them all, because a slow node's own status may not reach the monitor.
+    """
     index_failure: str = ""
     """The reason why writes of index entries or excerpts keep failing, or ""."""
     retention_failure: str = ""
@@ -239,7 +242,10 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
 
 
 class FollowerStatus(Struct):
-    """An extra committer's own view: whether a sequencer is connected, and the log bytes synced."""
+    """The state that an extra committer reports. `connected` refers to its sequencer, and `position` is in log bytes.
+
+    The committer has synced the log up to `position`.
+    """
 
     connected: bool
     position: int
@@ -311,7 +317,7 @@ class DecoderStatus(Struct, kw_only=True):
     interrupted_ns: int | None = None
     """The time since the replica was interrupted in a long-running record, or None if it was not interrupted."""
     checkpoint: CheckpointStatus | None = None
-    """None for clocks and auditors."""
+    """The state of a decoder replica's checkpoints. None for clocks and auditors."""
     start: int = 0
     """The position at which an auditor began."""
     difference: str | None = None
@@ -426,7 +432,10 @@ class SessionStatus(Struct):
     None for other kinds of session, and while the session is not logged on.
     """
     journal_end: int = 0
-    """The end of the session's journal at the time of `next_in` and `next_out`. It shows whose status is newest."""
+    """The end of the session's journal at the time of `next_in` and `next_out`.
+
+    Several gateways report each session, and the highest end shows which of them has the newest numbers.
+    """
     unread: UnreadReports | None = None
     """The unread reports of a drop copy. None for other sessions, or if this gateway has no current measurement."""
     events: dict[str, int] = {}
@@ -465,7 +474,7 @@ def select_latest_sessions(rows: Iterable[SessionStatus]) -> dict[str, SessionSt
 class RejectedLogon(Struct):
     """A Logon that was rejected, or a garbled message that was ignored, at wall time `time`.
 
-    `session` is None if unknown. Both strings may contain a peer's input.
+    `session` is None if unknown. Both `session` and `reason` may contain untrusted input from the peer.
     """
 
     time: UtcNs
@@ -477,12 +486,12 @@ class RejectedLogon(Struct):
     """BeginString(8). This and `msg_seq_num` are None if no valid Logon arrived."""
     msg_seq_num: int | None = None
     next_in: int | None = None
-    """The session's sequence numbers, if the gateway has ever owned it."""
+    """The session's next inbound MsgSeqNum. This and `next_out` are None if the gateway has never owned the session."""
     next_out: int | None = None
 
 
 class ReaderStatus(Struct):
-    """The end that a gateway has read in a user partition."""
+    """How far a gateway has read a user partition."""
 
     position: int
 
@@ -505,9 +514,9 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     rejected_logons: list[RejectedLogon]
     """The most recent rejected Logons, oldest first."""
     refdata: dict[str, int]
-    """The applied end of each symbol partition's `refdata` stream."""
+    """By symbol partition: the number of records of its `refdata` stream that the gateway has applied."""
     operator: dict[str, int | None]
-    """The applied end of each symbol partition's `operator` stream. None until the gateway knows it."""
+    """By symbol partition: the end up to which the gateway has applied its `operator` stream, or None if unknown."""
     user_partitions: dict[str, ReaderStatus]
     stalled_partitions: list[str]
     full_ports: list[int]
@@ -537,7 +546,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     unlisted_sessions: int = 0
     """The number of idle sessions that are omitted from `sessions`. Only a large venue omits any."""
     is_adding_sessions: bool = False
-    """Whether the gateway is still setting up sessions from new reference data, which cannot log on yet."""
+    """Whether the gateway is still setting up sessions that new reference data has added. These cannot log on yet."""
 
     def has_sessions(self, names: set[str]) -> bool:
         """Return whether all these sessions can log on. The gateway must already have applied their reference data."""
@@ -548,10 +557,11 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
 
 
 class LedgerIndexes(Struct, frozen=True):
-    """The ids of the last transactions that a ledger service knows to be executed, durable and visible to queries.
+    """A ledger service's progress, as the ids of the last transactions to reach each stage.
 
-    These are `compute`, `commit` and `snapshot`, and `compute` >= `commit` >= `snapshot`. Only `compute` can decrease,
-    when a sequencer loses records that were not yet durable.
+    `compute` is the last transaction known to be executed, `commit` the last durable one, and `snapshot` the last that
+    queries can see. So `compute` >= `commit` >= `snapshot`. Only `compute` can decrease, when a sequencer loses records
+    that were not yet durable.
     """
 
     compute: int
@@ -577,7 +587,7 @@ class LedgerStatus(HttpServerStatus, tag="ledger"):
     """Why the service is not ready. Empty if it is."""
     indexes: LedgerIndexes
     position: int
-    """The end that the service has read in the clearing partition."""
+    """The end up to which the service has read the clearing partition."""
     in_flight: int
     """The number of submitted operations whose transactions are not committed yet."""
     in_flight_age_ns: int
@@ -669,9 +679,9 @@ class Check(Struct, frozen=True):
 class StateDifference(Struct, frozen=True):
     """A divergence between the states of a decoder's two replicas.
 
-    `position` is the earliest end of `partition` at which the states are known to differ. `equal_at` is the last end
-    before it at which they matched, so they diverged between the two. `equal_at` is None if the reported digests do not
-    go back that far.
+    The states are compared at checkpoints. `position` is the input position of the earliest checkpoint at which they
+    are known to differ. `equal_at` is the position of the last earlier checkpoint at which they matched, so they
+    diverged between the two. `equal_at` is None if the reported digests do not go back that far.
     """
 
     decoder: str
@@ -759,8 +769,9 @@ ServiceStatus = (
 class ServiceFailure(Struct, frozen=True):
     """Why a service is not working.
 
-    Normally the service is about to be restarted. If the failure `is_final`, the service counts as failed. A service
-    that has failed by crashing too often is still retried once a minute.
+    After an ordinary crash, the service is about to be restarted. `is_final` is set if it has crashed too often, or if
+    its status cannot be read. The service then counts as failed. After too many crashes, it is still restarted once
+    a minute.
     """
 
     reason: str
@@ -773,7 +784,10 @@ class HostStatus(ProcessStatus, tag="host"):
     services: dict[str, ServiceStatus]
     failures: dict[str, ServiceFailure] = {}
     known_rules: int = 1
-    """The latest rules whose records the process can read (decision 157). Release 1.0 does not report this."""
+    """The number of the newest `Rules` that the process's release knows (decision 157).
+
+    Release 1.0 does not report this field, so the default stands for that release.
+    """
     crashes: int | None = None
     """How often the process or one of its services has crashed in this data directory. None if that is not counted."""
 
@@ -784,7 +798,7 @@ _Kind = TypeVar("_Kind", bound=ProcessStatus)
 
 
 def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]:
-    """Return the documents of one kind in a status: the status itself if it matches, or else its matching services."""
+    """Return `status` itself if it is of the type `kind`, or else the statuses of its services that are."""
     if isinstance(status, kind):
         return [status]
     services = status.services.values() if isinstance(status, HostStatus) else ()

@@ -107,10 +107,11 @@ async def read_status(path: Path, timeout_s: float | None = 2.0, request: bytes 
     A short `request` is sent first, for a socket that takes one.
     """
     loop, chunks = asyncio.get_running_loop(), []
-    # A plain socket, because setting up a transport and a stream would cost more than the rest of a poll.
+    # Use a plain socket. Setting up an asyncio transport and stream would cost more than the rest of a poll.
     try:
         connection = connect_unix(path)
-    except BlockingIOError:  # the process runs, but unanswered requests have filled its listen backlog
+    except BlockingIOError:
+        # Report this as a timeout. The process is running, but unanswered requests have filled its listen backlog.
         raise TimeoutError from None
     with connection:
         if request:

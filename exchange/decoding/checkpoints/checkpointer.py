@@ -62,9 +62,9 @@ _MAX_BYTES_NOT_DURABLE = 512 * 1024
 _POLL_INTERVAL_S = 0.02
 _RETRY_S = 0.25
 _MAX_REUSE = 64
-"""The most consecutive checkpoints that may share a stored part, or the base of one.
+"""The most consecutive checkpoints that may reuse one stored copy of a snapshot part.
 
-While a part is in use, retention can remove nothing that was written after it.
+There is a limit because retention can remove nothing that was written after a copy that is still in use.
 """
 _STREAMS_PER_REQUEST = 256
 """The most streams whose ends one request asks for. A request for all members' streams would stall the sequencer."""
@@ -110,9 +110,9 @@ FROM_START = ResumePoint(Cut(End(0), {}), {})
 
 
 class Checkpointer:
-    """One replica's checkpoints. The replica rewinds to `latest` if it has read past the end of an epoch.
+    """One replica's checkpoints. The replica rewinds to `latest` if a sequencer crash loses input that it has read.
 
-    At most `max_reuse` consecutive checkpoints share an unchanged part. The next one writes a full snapshot.
+    At most `max_reuse` consecutive checkpoints share an unchanged part. The next checkpoint writes a full snapshot.
     """
 
     def __init__(
@@ -154,9 +154,10 @@ class Checkpointer:
         A checkpoint is unusable if it fails verification, or if `resume` raises ValueError because the snapshot has
         another version's format.
 
-        The replica prefers its own checkpoints, so that the state of a faulty replica does not spread. There is one
-        exception. `since` is the position at which this `version` took over. If only the other replica has a checkpoint
-        at that position, it is used, because it has the previous version's final state.
+        The replica prefers its own checkpoints, so that the state of a faulty replica does not spread. The exception is
+        a change of version. `since` is the input position at which this `version` took over. If only the other replica
+        has a checkpoint that reaches `since`, this replica uses that checkpoint, because it must continue from the
+        previous version's final state.
 
         The digests of this version's earlier checkpoints are reloaded too, for comparison with the other replica.
         """
@@ -181,8 +182,8 @@ class Checkpointer:
                 self._record_digest(record.input_end, record.digest)
         found = own + await self._read_recent_of_other_replicas()
         found.sort(key=lambda record: (min(record.input_end, since), self._is_own(record), record.input_end))
-        # Count the attempts per replica, so that the other replica's checkpoints are tried too. One replica's
-        # checkpoints share parts, so a single damaged record can make all of them unusable.
+        # Limit the attempts per replica, and not in total, so that the other replica's checkpoints are tried too. One
+        # replica's checkpoints share parts, so a single damaged record can make all of them unusable.
         tried = Counter[str]()
         for record in reversed(found):
             if tried[record.tag] == CHECKPOINTS_KEPT:
@@ -220,7 +221,8 @@ class Checkpointer:
             self._partition_ends[output.partition] = max(
                 output.partition_end, self._partition_ends.get(output.partition, 0)
             )
-        # Reuse only our own parts: another version may encode differently, and another replica has its own stream.
+        # Later checkpoints may reuse the loaded parts only if this replica and this version wrote them. Another version
+        # may encode a part differently, and the other replica's parts are in another snapshot stream.
         is_reusable = self._is_own(record) and record.version == version
         self._stored = {part.name: part for part in contents} if is_reusable else {}
         return self.latest
@@ -240,7 +242,9 @@ class Checkpointer:
             return
         self._started_at = asyncio.get_running_loop().time()
         self._task = spawn(self._complete(cut, decoder.version, encoding, reusable), log_failure)
-        self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
+        # Cancel the encoding when the task ends. A task that is cancelled before it starts never awaits the encoding,
+        # which would then keep running.
+        self._task.add_done_callback(lambda _: encoding.cancel())
 
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
         """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed.
@@ -262,7 +266,10 @@ class Checkpointer:
             await asyncio.wait((self._task,))
 
     def abandon(self) -> None:
-        """Cancel the checkpoint in progress. On a rewind, its cut may include lost records (architecture, epochs)."""
+        """Cancel the checkpoint in progress.
+
+        A rewind must do this, because the checkpoint may cover input that a crash has lost (architecture, epochs).
+        """
         self._abandoned += 1
         if self._task is not None:
             self._task.cancel()
@@ -285,7 +292,8 @@ class Checkpointer:
         if isinstance(error, ChildFailedError | ConnectionError):
             self._failures.add(reason_of(error))
             self._log.warning("checkpoint failed", position=cut.end, reason=self._failures.reason)
-        else:  # the next checkpoint will probably meet the same fault, so health shows it at once
+        else:
+            # An unexpected error will probably recur at the next checkpoint, so have health report it at once.
             self._failures.add(kind_and_reason(error), is_lasting=True)
             self._log.error("checkpoint failed", position=cut.end, reason=self._failures.reason, exc_info=error)
 
@@ -342,8 +350,8 @@ class Checkpointer:
     async def _wait_until_durable(self, cut: Cut) -> None:
         """Wait until the cut's input and outputs are durable, and note the ends of the output partitions."""
         await self._durable_end(self._partition, cut.end, {})
-        # Ask only about the streams that have grown since the last checkpoint. The others are already durable, and a
-        # config change may have revoked this replica's access to them.
+        # Ask only about the streams that have grown since the last checkpoint. The other streams are already durable.
+        # Asking about them could even fail, because a config change may have revoked this replica's access.
         grown: dict[str, list[tuple[str, int]]] = {}
         for (partition, stream), end in cut.emitted.items():
             if end != self.latest.cut.emitted.get((partition, stream)):

@@ -53,7 +53,7 @@ def compress_changes(base: bytes, content: bytes) -> bytes | None:
 
 
 def _open_frame(base_bytes: int) -> "zstandard.ZstdCompressionObj":
-    """Start a frame whose window reaches back into the base, even if the part has doubled in size."""
+    """Start a frame whose compression window is large enough to reach the base, even if the part doubles in size."""
     window_log = max(zstandard.WINDOWLOG_MIN, min(base_bytes.bit_length() + 1, _MAX_WINDOW_LOG))
     parameters = zstandard.ZstdCompressionParameters.from_level(_LEVEL, window_log=window_log, enable_ldm=True)
     return zstandard.ZstdCompressor(compression_params=parameters).compressobj()

@@ -30,7 +30,7 @@ log = logger()
 _IDLE_S = 2.0
 """The seconds after which an idle child counts as stuck. A healthy child waits for nothing but its pipe.
 
-The value is low enough for a final checkpoint to be retried within `stop_grace_ms`.
+The value is low so that a shutdown has time to retry a stuck final checkpoint within `stop_grace_ms`.
 """
 _overdue_s = 60.0
 """The timeout for a busy child, in seconds. It doubles each time it expires, so that a slow child can finish."""
@@ -70,7 +70,8 @@ def _fork(parts: Iterable[Part], reusable: Reusable) -> tuple[int, int]:
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         with warnings.catch_warnings():
-            # Python 3.12 and later warn about the other threads' locks, none of which this child takes.
+            # Silence the warning of Python 3.12 and later that a fork can deadlock on another thread's lock. This child
+            # takes no such lock.
             warnings.filterwarnings("ignore", r".* is multi-threaded, use of fork\(\)", DeprecationWarning)
             child = os.fork()
             if child == 0:
@@ -90,8 +91,10 @@ def _encode_and_exit(parts: Iterable[Part], reusable: Reusable, write_fd: int, p
     """Run the child process. It must never return to the parent's event loop."""
     code = 1
     try:
-        die_with_parent(parent)  # if the parent has died already, the first write fails
-        # The inherited descriptors would keep the parent's connections, ports and locks open after it has closed them.
+        # This has no effect if the parent is already dead. The child then exits when its write to the pipe fails.
+        die_with_parent(parent)
+        # Close the inherited descriptors. Otherwise the parent's connections, ports and locks would stay open in this
+        # child after the parent has closed them.
         close_descriptors(keep=write_fd)
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, signal.SIG_DFL)
@@ -139,7 +142,7 @@ class _Child:
                 self._parts.append(EncodedPart(*fields))
 
     def _check(self) -> None:
-        global _overdue_s  # noqa: PLW0603 - it reflects the speed of the machine, which all decoders share
+        global _overdue_s  # noqa: PLW0603 - all decoders share one timeout, because they run on the same machine
         if self.complete.done():
             return
         problem = self._watch.check()
@@ -162,7 +165,7 @@ class _Child:
 
 
 def _reap(loop: asyncio.AbstractEventLoop, pid: int) -> None:
-    """Collect a killed child without blocking. A large process takes a while to free its memory."""
+    """Reap a killed child. Poll instead of blocking, because a large process takes a while to exit."""
     with suppress(ChildProcessError):
         if os.waitpid(pid, os.WNOHANG)[0] == 0:
             loop.call_later(_REAP_INTERVAL_S, _reap, loop, pid)

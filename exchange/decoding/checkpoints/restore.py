@@ -34,7 +34,7 @@ from exchange.telemetry.log import Logger, logger
 
 _State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024
-"""The most records that are read ahead on the way to the next table of contents, instead of seeking to it."""
+"""The most records between two snapshots that `LoggedSnapshots` reads through. It seeks past a longer stretch."""
 
 
 class Restorable(Protocol):
@@ -121,10 +121,11 @@ def sort_checkpoints(
 ) -> Iterator[LoggedCheckpoint]:
     """Like `checkpoints_from`, but do not assume that each replica's checkpoints are in the order of their cuts.
 
-    They can be out of order. A replica that finds its snapshot damaged resumes from an older one, and repeats earlier
-    cuts. A forger could also reorder them, to hide a checkpoint from a binary search. So the order is relied on only
-    for the checkpoints in a `trusted` copy of the log. The rest of each stream is split into ascending sequences, which
-    are merged.
+    A replica writes checkpoints out of order if it finds its snapshot damaged: it resumes from an older snapshot, and
+    repeats earlier cuts. A forger could also reorder checkpoints, to hide one from a binary search.
+
+    So a binary search is used only on the checkpoints that a `trusted` copy of the log has too. The rest of each stream
+    is read in full, and split into ascending sequences, which are then merged.
     """
     known = {} if trusted is None else dict(_replicas(trusted, kind, partition))
     runs = []
@@ -199,7 +200,7 @@ class LoggedSnapshots:
         self._last_end: int | None = None
         self._parts: Container[StoredPart] = ()
         self._payloads: dict[int, bytes] = {}
-        """A cache of payloads by stream position. It keeps the last snapshot's records, which the next may share."""
+        """The payloads of the last snapshot that was read, by stream position. The next snapshot may share some."""
 
     def read_changed(self, checkpoint: Checkpoint) -> Mapping[str, Compressed]:
         """Return the verified parts that have changed since the previous call. The part OUTPUTS is always included.
@@ -209,7 +210,8 @@ class LoggedSnapshots:
         at, last_end = checkpoint.contents_position, self._last_end
         self._last_end = at + checkpoint.contents_pieces
         if last_end is not None and at - last_end <= _MAX_READ_AHEAD:
-            with suppress(LogError):  # only a read-ahead; a record that is needed is read again below
+            # Ignore errors in this read-ahead. Any record that the snapshot needs is read again below.
+            with suppress(LogError):
                 self._read(last_end, at - last_end)
         stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces))
         changed = {
@@ -235,7 +237,7 @@ class LoggedSnapshots:
                 continue
             if position != self._next_position:
                 self._records = self._log.stream_records(STATE, self._stream, StreamPosition(position))
-            self._next_position = None  # an error ends the iterator
+            self._next_position = None  # if `next` raises, the iterator is finished, so the next read must seek
             if (record := next(self._records, None)) is None:
                 raise UnusableSnapshotError(f"{STATE} {self._stream} has no position {position}")
             self._payloads[position], self._next_position = record.payload, position + 1
@@ -279,7 +281,8 @@ async def read_recent_checkpoints(
         try:
             payloads, _ = await client.read_stream(COMMAND, name, position)
         except LogError as error:
-            # This record or an adjacent one is corrupt. Later checkpoints may be intact.
+            # The read has hit a corrupt record, at this position or near it. Skip one position and read on, because
+            # later checkpoints may be intact.
             log.warning("checkpoint rejected", checkpoint=position, reason=reason_of(error))
             position = StreamPosition(position + 1)
             continue

@@ -32,12 +32,16 @@ from exchange.runtime.reasons import reason_of
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""
 OUTPUTS = "_outputs"
-"""The name of the part with the output ends that the checkpoint record omits. It is not part of the decoder's state."""
+"""The name of an extra part, which has the ends of the output streams that the checkpoint record does not list.
+
+This part does not belong to the decoder's state.
+"""
 _CONTENTS = "contents"
 _MIN_SHARED_BYTES = 2_048
-"""The size below which a mutable part is written whole in every snapshot.
+"""The size in bytes below which a mutable part is written whole in every snapshot.
 
-Sharing so small a part would save little, and would keep retention from removing the log after its old copy.
+Reusing an old copy of so small a part would save little. It would also hold back retention, which can remove nothing
+that was written after a copy in use.
 """
 
 
@@ -105,15 +109,15 @@ def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
         if earlier.digest == digest:
             return EncodedPart(part.name, digest, None)
         changes = compress_changes(base, raw) if allows_changes else None
-        # The older the base, the larger the changes. Write a new base once the changes add up to the size of the old
-        # one.
+        # Each snapshot writes all the changes since the base, so the changes keep growing. Once the changes written for
+        # this base would add up to the base's own size, write a new base instead.
         if changes is not None and earlier.changes_bytes + len(changes) < len(base):
             return EncodedPart(part.name, digest, changes, is_changes=True)
     return EncodedPart(part.name, digest, compress_base(raw) if allows_changes else compress_whole(raw))
 
 
 def build_outputs_part(ends: Mapping[Destination, int]) -> Part:
-    """Return the part that holds these ends of output streams."""
+    """Return the snapshot part OUTPUTS, which holds the given end of each output stream."""
     return Part(OUTPUTS, immutable=False, encode=lambda: msgspec.msgpack.encode(ends))
 
 
