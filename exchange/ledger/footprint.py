@@ -34,7 +34,7 @@ Subject = tuple[str, str]
 
 ACCOUNT, HOLD, REFERENCE = "account", "hold", "reference"
 STANDING = "standing"
-"""The kind of subject for whether an account exists and whether it is frozen, as opposed to its balances."""
+"""The kind of subject for an account's status: whether it exists, and whether it is frozen. Balances use ACCOUNT."""
 _FUNCTION = "function"
 _ASSET = "asset"
 _TRANSACTION = "transaction"
@@ -54,7 +54,7 @@ class Footprint:
         self._assets = assets
         self.subjects: dict[Subject, None] = {}
         self.debits: dict[tuple[str, str], int] = {}
-        """By account and asset, the most minor units by which the available balance may fall."""
+        """The most that the operation may take from each available balance, in minor units by (account, asset)."""
         self.placed: list[PlaceHold] = []
         self._add(operation)
 
@@ -98,8 +98,8 @@ class Footprint:
     def _add_call(self, call: CallFunction) -> None:
         """Add the subjects and debits of a function call.
 
-        The function is a subject, because all its calls share its state. The amounts are unknown until it runs, so
-        assume that it takes the maximum from every account.
+        The function is a subject, because all its calls share its state. The debits are unknown until the function
+        runs, so assume that it takes the maximum amount from every account that it is passed.
         """
         self.subjects[_FUNCTION, call.name] = None
         self._add_accounts(*call.accounts)
@@ -115,9 +115,12 @@ class Footprint:
 
     def _add_accounts(self, *accounts: str) -> None:
         for account in accounts:
-            if account != EXTERNAL:  # @external never lacks funds, so the order of its entries does not matter
+            # Leave out @external. It never lacks funds, so the order of its entries does not matter.
+            if account != EXTERNAL:
                 self.subjects[ACCOUNT, account] = None
 
     def _add_asset(self, asset: str) -> None:
-        if asset not in self._assets:  # an asset never changes once it is defined
+        # Only an undefined asset is a subject, because a waiting operation may be about to define it. A defined asset
+        # never changes.
+        if asset not in self._assets:
             self.subjects[_ASSET, asset] = None

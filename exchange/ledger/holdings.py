@@ -1,8 +1,8 @@
 """Tracks the cash flows of each account's trades in an asset, and the average price of its position. Sans-I/O.
 
 The average price depends on the order of the trades, so a busted trade cannot simply be subtracted from it. A holding
-therefore keeps its latest trades one by one, where a bust or a correction can still change them. Only older trades are
-summed up. A query computes the average from that sum and the latest trades.
+therefore keeps its latest trades individually, so that a bust or a correction can still change them. Only older trades
+are summed up. A query computes the average from that sum and the latest trades.
 """
 
 from collections.abc import Iterable
@@ -16,14 +16,17 @@ from exchange.records.ledger.trades import TradeCorrected, TradeExecuted
 from exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
 
 RESTATABLE_TRADES = 10
-"""The number of latest trades that a holding keeps one by one. It may keep up to twice as many before it sums them up.
+"""The minimum number of recent trades that a holding keeps individually, so that they can be amended.
 
-Changing this number changes the snapshots.
+When a holding has twice as many, it sums up the older half. Changing this number changes the snapshots.
 """
 
 
 class Lot(msgspec.Struct, array_like=True, gc=False):
-    """One side of a trade. `quantity` is negative for a sale. See TradeExecuted for the rest."""
+    """One account's side of a trade. `stream`, `cause` and `number` identify the trade.
+
+    `quantity` is in minor units, and is negative for a sale. The price is `price / 10**price_decimals` of `quote`.
+    """
 
     stream: str
     cause: int
@@ -60,7 +63,7 @@ class Holding(msgspec.Struct, array_like=True, gc=False):
     """An account's trades in one base asset. Quantities are in minor units.
 
     - `flows`: by asset, the sum of the account's entries for these trades, including fees and settlements. It is None
-      if some trades were not counted.
+      if the account already traded before the ledger tracked holdings.
     - `earlier`: the position and average price after the older trades.
     - `recent`: the trades since then.
     """
@@ -75,9 +78,10 @@ class Holding(msgspec.Struct, array_like=True, gc=False):
         del self.recent[:-RESTATABLE_TRADES]
 
     def restate(self, change: Lot) -> None:
-        """Apply a bust or a correction. `change` has the change of the trade's quantity, and its new price.
+        """Apply a bust or a correction of a trade.
 
-        If the trade is too old to be in `recent`, the average price becomes unknown.
+        `change.quantity` is the amount to add to the trade's quantity, and `change.price` is the trade's new price. If
+        the trade is too old to be in `recent`, the average price becomes unknown.
         """
         for lot in self.recent:
             if (lot.stream, lot.cause, lot.number) == (change.stream, change.cause, change.number):
@@ -111,7 +115,9 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
         if is_own:
             break  # a self-trade changes no position
         quantity = entries[side].amount
-        if type(trade) is TradeCorrected:  # one entry reverses the old quantity, and another books the new one
+        # A correction has one entry that reverses the old quantity, and another that books the new one. Their sum is
+        # the change.
+        if type(trade) is TradeCorrected:
             quantity = pack_amount(int(quantity) + int(entries[ENTRIES_BEFORE_FEES + side].amount))
         lot = Lot(
             transaction.source, trade.cause, trade.number, quantity, trade.price, trade.price_decimals, trade.quote
@@ -125,7 +131,7 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
 
 
 def record_settlement(holdings: Holdings, contract: str, entries: Iterable[Entry]) -> None:
-    """Close the holdings whose positions in `contract` were converted to cash, and add the entries to their flows."""
+    """Record that positions in `contract` were converted to cash: empty each holding, and add to its cash flows."""
     for entry in entries:
         if entry.account not in RESERVED_ACCOUNTS:
             holding = holdings.setdefault(entry.account, {}).setdefault(contract, Holding())

@@ -8,7 +8,10 @@ class LedgerLimits:
     """Each limit is published as a LimitSet record with the field's name."""
 
     deduplication_window: int = 1_000_000
-    """Number of later operations for which a reference or a closed hold is remembered. It may stay twice as long."""
+    """How long a reference or a closed hold is remembered, as a number of later operations.
+
+    This is the minimum. It may be remembered for up to twice as many.
+    """
     ledger_accounts: int = 1_000_000
     """Maximum number of accounts. Opening another is rejected, unless it is the account of a participant."""
     ledger_assets: int = 10_000
@@ -20,7 +23,8 @@ class LedgerLimits:
     remembered_reversals: int = 100_000
     """Number of reversed transactions that are remembered, so that none is reversed twice.
 
-    Beyond the limit, the one with the lowest id is forgotten. No transaction up to that id can then be reversed.
+    Beyond the limit, the one with the lowest id is forgotten. The ledger then refuses to reverse any transaction up to
+    that id, because it cannot tell whether that has been done already.
     """
     ledger_functions: int = 256
     """Maximum number of function names, including removed ones. Registering another is rejected."""

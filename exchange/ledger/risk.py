@@ -1,10 +1,11 @@
 """The risk decoder, which relays the ledger's instructions about budgets to the matchers (docs/internals/credit.md).
 
-The transactor decides on these instructions, but cannot send them itself: it reads input before it is durable, and a
-matcher must never spend funds that a crash can still take back (architecture, rule 3).
+The transactor decides on these instructions, but cannot send them itself. It acts on input that is not durable yet, and
+a matcher must never spend funds that a crash can still take back (architecture, rule 3). The risk decoder relays an
+instruction only once its transaction is durable.
 
-The decoder also relays each position that a settlement has converted to cash, so that the matcher can tell its holder
-(decision 187).
+The decoder also relays each position that a settlement has converted to cash, so that the matcher can notify the
+position's holder (decision 187).
 """
 
 from collections.abc import Iterator, Mapping

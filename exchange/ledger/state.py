@@ -71,7 +71,7 @@ _TRADING = (TradeExecuted, ConvertPositions)
 """The operations whose entries are profit or loss. All other entries count as deposits or withdrawals."""
 _OTHER_TRADE_RECORDS = (TradeBusted, TradeCorrected, TradeNotCleared)
 _MOVEMENTS = frozenset((Transfer, Deposit, Withdrawal))
-"""The most frequent submissions, which `apply` tests for first."""
+"""The most frequent submitted operations, for which `apply` has a fast path."""
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
@@ -84,9 +84,9 @@ class Account(msgspec.Struct, array_like=True, gc=False):
 
 
 class Reversals(msgspec.Struct, array_like=True):
-    """The transactions that have been reversed. Only the `limit` highest ids are remembered, in ascending order.
+    """The transactions that have been reversed. `ids` has the `limit` highest of their ids, in ascending order.
 
-    For an id up to `forgotten_through`, it is unknown whether the transaction was reversed.
+    Lower ids are forgotten. For an id up to `forgotten_through`, it is unknown whether the transaction was reversed.
     """
 
     ids: list[int] = []
@@ -131,7 +131,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     """The frozen accounts, each with the id of the transaction that froze it."""
     reversals: Reversals = msgspec.field(default_factory=Reversals)
     last_uses: dict[int, int] = {}
-    """By hash bucket, the latest transaction that used a new reference. It is the head of the bucket's linked list."""
+    """The head of each hash bucket's linked list: the id of the bucket's latest transaction with a new reference."""
     holds: dict[str, Hold] = {}
     """The open holds."""
     functions: dict[str, FunctionChanged] = {}
@@ -157,11 +157,14 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     checked: dict[str, None] = {}
     """The credit-checked participants. It is empty before the rule `blocks_accounts`."""
     overdrawn: dict[str, int] = {}
-    """The credit-checked participants that are beyond a credit line, each with the transaction that began this."""
+    """The credit-checked participants that are beyond a credit line, each with the transaction that overdrew it."""
     max_prices: dict[str, Amount] = {}
     """For each collateralized contract, the most that one minor unit can pay, as an exact amount."""
     converting: dict[str, str] = {}
-    """The settled contracts that still have positions to convert, each with the symbol partition that tells holders."""
+    """The settled contracts that still have positions to convert to cash.
+
+    Each maps to the symbol partition whose matcher reports the conversions to the holders.
+    """
     unconfirmed: dict[str, dict[str, Revocations]] = {}
     """By account and symbol partition, the revocations that the matcher is not yet known to have received.
 
@@ -170,12 +173,16 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     last_trades: dict[str, tuple[int, int]] = {}
     """By trades stream, the cause and the number of the latest trade that was booked.
 
-    A member's balance query waits until this covers the fills that the member has been sent (decision 204).
+    A member's balance query uses this to wait until the ledger has booked every fill that the member has been sent
+    (decision 204).
     """
     amendments: dict[str, dict[str, int]] = {}
     """By trades stream and account, the number of busts and corrections since the trade in `last_trades`."""
     trades_noted_since: UtcNs | None = None
-    """The time since which `last_trades` and `amendments` are complete. None before the rule `tracks_last_trades`."""
+    """The time from which `last_trades` and `amendments` cover every trade.
+
+    It is None before the rule `tracks_last_trades`.
+    """
     holdings: Holdings = {}
     """The cash flows and average prices of each account's trades. Empty before the rule `tracks_holdings`."""
 
@@ -190,7 +197,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
 
     @property
     def count(self) -> int:
-        """The number of transactions applied, which is the end of their stream."""
+        """The number of transactions applied. It is less than `last_id` if ids were skipped after a data loss."""
         return self.last_id - sum(end - first for first, end in self.lost_ids) if self.lost_ids else self.last_id
 
     def find_position(self, transaction_id: int) -> int | None:
@@ -220,9 +227,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return int(self.credit_lines.get(account, {}).get(asset, 0))
 
     def sum_budgets(self, account: str, asset: str) -> int:
-        """Return the exact amount that the matchers may still spend.
+        """Return the sum of an account's budgets in an asset: the exact amount that the matchers may still spend.
 
-        A negative budget counts as 0, because what was overspent has already been taken from the balance.
+        A budget is negative if its matcher has overspent it. It then counts as 0, because the overspent amount has
+        already been taken from the balance.
         """
         budgeted = 0
         if account in self.budgets:
@@ -232,9 +240,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return budgeted
 
     def find_settlement_debt(self, account: str, asset: str) -> int:
-        """Return the exact net cash that a checked participant must pay when its settled positions are converted.
+        """Return the exact net cash that a credit-checked participant still owes for positions in settled contracts.
 
-        Converting a contract with many holders takes several ticks, and this cash must not be spent meanwhile.
+        The cash is debited when the positions are converted, which takes several clock ticks if a contract has many
+        holders. The participant must not spend that cash meanwhile.
         """
         if not self.converting or account not in self.checked or not self.rules.counts_unconverted_positions:
             return 0
@@ -270,20 +279,24 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
             return budgeted
         total, held = self.accounts[account].balances.get(asset, (0, 0))
         if not self.converting and budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
-            return 0  # a shortcut: the balance alone covers the budgets, and no settlement debt is pending
+            return 0  # a shortcut: the available balance covers the budgets, and no settlement is still to be paid
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
         """Return the exact amount that was revoked from a blocked account, but that a matcher may still spend.
 
-        A matcher goes on trading until the revocation reaches it, and the block may have ended by then. So these funds
-        are not free until the matcher has confirmed the revocation. The partition `except_in` is not counted.
+        A matcher goes on spending a budget until the revocation reaches it. If the account is unblocked before then,
+        the revoked funds look free, but are not. They become free when the matcher confirms the revocation. The
+        partition `except_in` is not counted.
         """
         by_partition = self.unconfirmed.get(account, {})
         return sum(int(it.amounts.get(asset, 0)) for partition, it in by_partition.items() if partition != except_in)
 
     def find_withdrawable(self, account: str, asset: str, available: int) -> int:
-        """Return how much of `available` minor units no matcher can spend, as an exact amount. It may be negative."""
+        """Return the part of `available` minor units that is safe to withdraw, because no matcher can spend it.
+
+        The result is an exact amount, and may be negative.
+        """
         return self.find_unbudgeted(account, asset, available) - self.find_unconfirmed(account, asset)
 
     def find_collateral(self, contract: str, position: int) -> int:
@@ -309,7 +322,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return sums
 
     def find_overdrafts(self, account: str, pending: Mapping[str, tuple[int, int]] | None = None) -> dict[str, int]:
-        """Return a credit-checked participant's overdrafts: by asset, the minor units by which it is beyond its line.
+        """Return by how many minor units a credit-checked participant exceeds its credit line, by asset.
 
         `pending` has balances, as (total, held) by asset, to use instead of the stored ones. A position in a settled
         contract counts as the cash to which it is about to be converted. A short position in a collateralized contract
@@ -356,7 +369,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         if type(operation) in _MOVEMENTS and not details.effects and not details.alerts:
             self.apply_entries(transaction.id, transaction.entries)
             return
-        # Trades are frequent too. For speed, a trade's work before and after the entries is inlined here.
+        # For a trade, the branches below do the work of `_apply_before_effects` and `_apply_after_entries` inline.
+        # Trades are frequent, and this saves two calls.
         if type(operation) is not TradeExecuted:
             self._apply_before_effects(transaction)
         elif self.trades_noted_since is not None:
@@ -375,7 +389,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
             self.last_alert = transaction.id
 
     def apply_entries(self, transaction_id: int, entries: Sequence[Entry], is_trading: bool = False) -> None:
-        """Apply the entries of the next transaction. For a plain transfer, this is all that there is to apply."""
+        """Apply the entries of the next transaction. A plain transfer changes nothing else."""
         self.last_id = transaction_id
         for entry in entries:
             account = self.accounts[entry.account]
@@ -385,14 +399,16 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
         if self.converting and self.rules.counts_unconverted_positions:
-            # Unconverted positions count as cash, so a single balance does not show whether an account is overdrawn.
-            # Check each account as a whole.
+            # Check each account for overdrafts as a whole, and not entry by entry. Unconverted positions in settled
+            # contracts count as cash, so one balance alone does not show whether an account is overdrawn.
             for name in dict.fromkeys(entry.account for entry in entries):
                 self._review(name)
         elif self.checked:
             for entry in entries:
                 total, held = entry.total, entry.held
-                is_funded = type(total) is int and type(held) is int and total >= held  # faster than converting them
+                # Skip the review if the balance is clearly not overdrawn. Testing the types is faster than calling
+                # `int()`.
+                is_funded = type(total) is int and type(held) is int and total >= held
                 if not is_funded or entry.account in self.overdrawn:
                     self._review_entry(entry)
 
@@ -404,7 +420,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
                 self._review(entry.account)
 
     def _apply_before_effects(self, transaction: Transaction) -> None:
-        """Make the changes that an operation implies, and that its transaction does not list as effects."""
+        """Apply the changes that follow from the operation itself, and are not listed in the transaction's effects."""
         operation = transaction.operation
         if operation is None or isinstance(operation, _OTHER_TRADE_RECORDS):
             self._note_trade_record(transaction)
@@ -430,18 +446,23 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
                 record_settlement(self.holdings, operation.asset, transaction.entries)
         if type(operation) is ParticipantSet and self.rules.blocks_accounts:
             self._set_check(operation.participant)
-        elif type(operation) is SettleContract:  # positions count as cash from now on, even before they are converted
+        elif type(operation) is SettleContract:
+            # From the settlement on, a position counts as the cash that it will be converted to. That can begin or end
+            # an overdraft, so check every holder.
             for account in self.checked:
                 if operation.asset in self.accounts[account].balances:
                     self._review(account)
         elif type(operation) is LimitSet and operation.name == RULES and self.rules.counts_unconverted_positions:
-            for account in self.checked:  # under the earlier rules, an overdraft could go unnoticed until a conversion
+            # The rules have changed, so check every account. The earlier rules could miss an overdraft until the
+            # account's positions were converted.
+            for account in self.checked:
                 self._review(account)
 
     def _note_trade_record(self, transaction: Transaction) -> None:
         """Update `last_trades` and `amendments` for a bust, a correction, or a record that could not be booked.
 
-        A record that could not be booked counts as done. Otherwise a member's balance query would wait for it in vain.
+        A record that could not be booked is treated as if it had been. Otherwise a member's balance query would keep
+        waiting for a trade that will never be booked.
         """
         source, operation = transaction.source, transaction.operation
         if self.trades_noted_since is None or not source.startswith(TRADES_PREFIX):
@@ -454,14 +475,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         self.amendments.pop(source, None)
         if isinstance(operation, TradeNotCleared):
             self.last_trades[source] = operation.position, 0
-        else:  # The record was not decoded, so its trade is unknown. Only the trades after this time can be tracked.
+        else:
+            # The record was not decoded, so the ledger does not know which trade it was. Start tracking trades afresh
+            # from this time.
             self.last_trades.pop(source, None)
             self.trades_noted_since = transaction.time
 
     def _note_conversion(self, contract: Contract, source: str) -> None:
         if not self.rules.tracks_conversions:
             return
-        if contract.has_positions:  # set by a settlement or a later bust, so `source` is a trades stream
+        if contract.has_positions:
+            # Only a settlement or a later trade record, such as a bust, sets `has_positions`. Both come from a trades
+            # stream, so `source` names a symbol partition.
             self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
         else:
             self.converting.pop(contract.asset, None)
@@ -515,8 +540,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     def _confirm(self, account: str, source: str, recall: int) -> None:
         """Confirm an account's revocations in one partition, which frees the revoked funds.
 
-        `recall` is the id of the recall that the matcher has answered. If that is later than the last revocation, the
-        matcher has received them all.
+        `recall` is the id of the recall that the matcher has answered. A matcher receives its instructions in order. So
+        if the recall was sent after the last revocation, the matcher has received every revocation.
         """
         by_partition, partition = self.unconfirmed.get(account, {}), source.removeprefix(TRADES_PREFIX)
         if partition in by_partition and by_partition[partition].last_id < recall:

@@ -85,7 +85,9 @@ class ClearingPartitioner:
         if output is None:
             return ()
         encoded = encode(output)
-        if try_decode(decode_market_record, encoded) is None:  # the ledger's schemas are stricter than the tape's
+        # Check that the ledger can decode the output, because the ledger's schemas are stricter than the tape's. If the
+        # check fails, report the record as not cleared.
+        if try_decode(decode_market_record, encoded) is None:
             encoded = encode(TradeNotCleared(position))
         return ((self._destination, encoded),)
 
@@ -114,9 +116,9 @@ class ClearingPartitioner:
             schema = TradeCorrected if trade.quantity else TradeBusted
             cause, number, time = trade.trade_cause, trade.trade_number, trade.trade_time
             lots = trade.quantity or trade.old_quantity
-        # Take a changed listing from the tape. In `refdata`, the change can appear before the last trades that were
-        # made under the old listing.
         elif isinstance(trade, ListingChanged):
+            # Take a change of a listing from the tape, and not from `refdata`. Only the tape has it in order with the
+            # trades: in `refdata`, it can appear before the last trades that were made under the old listing.
             return self._list(trade)
         elif isinstance(trade, BudgetReported):
             return trade.report
@@ -125,7 +127,8 @@ class ClearingPartitioner:
         else:
             return None
         instrument = self._instruments.get(trade.symbol)
-        # The instrument's listing was quarantined, so its assets are unknown. Guessing could book the wrong ones.
+        # The instrument is unknown if its listing was quarantined. Report the trade as not cleared, because a guess at
+        # the instrument's assets could be wrong.
         if instrument is None:
             return TradeNotCleared(position)
         tick, price_decimals, lot, quantity_decimals = trade.units
@@ -137,7 +140,7 @@ class ClearingPartitioner:
         buyer_fee = 0 if buyer.fee is None else buyer.fee.amount
         seller_fee = 0 if seller.fee is None else seller.fee.amount
         fee_decimals = 0 if any_fee is None else any_fee.decimals
-        # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
+        # Pass the arguments by position, which is faster: for over 15 keyword arguments, CPython builds a dict.
         return schema(
             cause,
             number,

@@ -74,10 +74,13 @@ class _State(msgspec.Struct, array_like=True):
     """The state of a projection. A snapshot from before release 1.2 has only the first field."""
 
     projected: int
-    """The count of matched records, which is used to compare replicas."""
+    """The number of records that have matched. It is in the snapshot so that the replicas' counts are compared."""
     announces_moves: bool = False
     entry: ProjectionEntry | None = None
-    """The config under which the stream's latest records were written. If the current one differs, a notice is due."""
+    """The projection's config at the time of its latest output.
+
+    If the current config differs, the projection writes a FilterChanged before any further output.
+    """
 
 
 class Projection:

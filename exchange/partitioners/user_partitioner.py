@@ -83,10 +83,13 @@ class UserPartitioner:
                 return ()
             if type(record) is Trade:
                 return self._deliver_fills(split_trade(record))
-            if type(record) is OrderAccepted or isinstance(record, _ADDRESSED):  # the first test is faster
+            # An OrderAccepted is in _ADDRESSED too. It is tested first because it is frequent, and comparing the type
+            # is faster than `isinstance`.
+            if type(record) is OrderAccepted or isinstance(record, _ADDRESSED):
                 destination = self._destinations.get(record.participant)
                 return () if destination is None else ((destination, payload),)
-            if isinstance(record, ContractSettled):  # only the ledger knows which participants have a position
+            # Send a settlement to every participant, because the partitioner does not know who has a position.
+            if isinstance(record, ContractSettled):
                 return [(destination, payload) for destination in self._destinations.values()]
             return self._deliver_fills(split_tape_record(record))
         if stream == clock.HEARTBEAT_STREAM:
@@ -117,7 +120,9 @@ class UserPartitioner:
             if destination is not None:
                 try:
                     outputs.append((destination, encode(fill)))
-                except OverflowError:  # the taker's ordinal in a malformed Trade can exceed 64 bits
+                except OverflowError:
+                    # Drop a malformed Trade. The taker's `ordinal` is the maker's plus one, and can thus exceed 64
+                    # bits.
                     return ()
         return outputs
 
@@ -218,7 +223,7 @@ def split_trade(trade: Trade) -> tuple[Fill, Fill]:
 
 
 def _build_fill(trade: Trade, half: TradeHalf, ordinal: int, liquidity: Liquidity) -> Fill:
-    # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
+    # Pass the arguments by position, which is faster: for over 15 keyword arguments, CPython builds a dict.
     return Fill(
         trade.cause,
         ordinal,

@@ -14,11 +14,11 @@ class Origin(StrEnum):
     """What wrote a record."""
 
     CONFIG = "config"
-    """A start of the venue, from the config and the credentials file."""
+    """The venue at start-up, which takes the record's content from the config and the credentials file."""
     SANDBOX = "sandbox"
     """A sandbox. It writes reference data when a client first uses a name, or when a sandbox rule requires it."""
     JOINING = "joining"
-    """The venue, for someone who has the join code."""
+    """The venue, on behalf of someone who becomes a participant with the join code."""
     USER = "user"
     """A Unix user's command."""
     TOKEN = "token"

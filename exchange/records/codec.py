@@ -65,7 +65,10 @@ encode: Callable[[Payload | Sequence[object]], bytes] = msgspec.msgpack.Encoder(
 
 
 def encode_prefix(schema: type[Payload]) -> bytes:
-    """Return the bytes that every record of a schema begins with, so that a reader can test for it without decoding."""
+    """Return the bytes with which every record of a schema begins.
+
+    A reader can use this prefix to recognize those records without decoding them.
+    """
     fields = len(schema.__struct_fields__)
     return encode([schema.__struct_config__.tag, *[None] * fields])[:-fields]
 

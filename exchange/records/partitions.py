@@ -49,7 +49,7 @@ class PartitionKind(Enum):
         self._pattern = re.compile("|".join(naming).replace("N", "[1-9][0-9]{0,3}"))
 
     @classmethod
-    @lru_cache(maxsize=1024)  # every status poll asks for each partition many times
+    @lru_cache(maxsize=1024)  # cached, because each status poll looks up every partition many times
     def of(cls, partition: str) -> "PartitionKind | None":
         """Return the kind of a partition, or None if the name is invalid."""
         return next((kind for kind in cls if kind._pattern.fullmatch(partition)), None)
@@ -60,7 +60,7 @@ class PartitionKind(Enum):
 
 
 def has_consumers(partition: str) -> bool:
-    """Return whether external consumers may read a partition. They may then have stored positions of it.
+    """Return whether external consumers may read a partition, and so may have saved positions in it.
 
     The built-in partitions are closed to consumers, because they hold tokens, passwords, FIX messages and snapshots.
     """

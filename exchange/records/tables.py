@@ -16,7 +16,7 @@ ACCEPTS_INTEGER = Meta(extra={"accepts_integer": True})
 """Marks a field of decimal text that may also be written as an integer."""
 
 ACCEPTS_DATE_TIME = Meta(extra={"accepts_date_time": True})
-"""Marks a field of RFC 3339 text that may also be written as a date-time of TOML, without quotes."""
+"""Marks a field of RFC 3339 text that may also be written without quotes, as a TOML date-time."""
 
 LISTED_PROBLEMS = 100
 """The maximum number of problems that one error lists. Otherwise a small request could cause a very large reply."""
@@ -66,7 +66,7 @@ _Table = TypeVar("_Table", bound=Table)
 
 
 class Key(NamedTuple):
-    """A field of a table. `nested` is the field's type if that is another table."""
+    """A field of a table. If the field holds another table, `nested` is that table's class."""
 
     annotation: Any
     default: object
@@ -145,7 +145,8 @@ def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: boo
         except (msgspec.ValidationError, UnicodeError):
             problems.append(not_allowed(name, _find_culprit(key, given), key.allowed))
         else:
-            # Leave out a value that equals the default. msgspec compares by identity, and would encode it.
+            # Leave out a value that equals the default, so that the table gets the default object itself. msgspec omits
+            # a default from the encoding only if it is that same object, and not an equal copy.
             if value != key.default:
                 read[name] = value
     unknown = islice((name for name in values if name not in keys), LISTED_PROBLEMS + 1)
@@ -203,7 +204,7 @@ def _parse_cell(key: Key, text: str) -> object:
     try:
         return msgspec.convert(value, key.annotation, strict=False)
     except (msgspec.ValidationError, UnicodeError):
-        return value  # read_table will report the invalid value
+        return value  # return the invalid value unconverted, so that `read_table` reports it
 
 
 def _read_value(key: Key, value: object) -> object:

@@ -16,7 +16,8 @@ from exchange.records.ledger.operations import MAX_ARGUMENTS
 
 MAX_MEMORY_PAGES = 32
 
-# These bound the compile time and the native stack. Without them, a 4 KiB module can take many seconds to compile.
+# These limits bound the time to compile a module, and its use of the native stack. Without them, a 4 KiB module can
+# take many seconds to compile.
 MAX_DEFINITIONS = 128
 MAX_INSTRUCTIONS = 4096
 MAX_BRANCHES = 256
@@ -33,7 +34,7 @@ _FUNCTION_KIND, _FUNCTION_TYPE, _FUNCREF = 0x00, 0x60, 0x70
 _VALUE_TYPES = {0x7F: "i32", 0x7E: "i64"}
 _EMPTY_BLOCK_TYPE = 0x40
 _OBSOLETE_SECTIONS = ("webidl-bindings", "wasm-interface-types")
-"""Custom sections that wasmtime validates but does not compile."""
+"""The custom sections that are rejected here, because wasmtime would accept them as valid but fail to compile them."""
 
 _LOOP, _END, _BR_TABLE, _CALL, _GLOBAL_SET, _PREFIX = 0x03, 0x0B, 0x0E, 0x10, 0x24, 0xFC
 _MEMORY_COPY, _MEMORY_FILL = 0xFC0A, 0xFC0B
@@ -159,8 +160,8 @@ class _ModuleReader:
         self._signatures.append(self._types[self._read_integer()])
 
     def _read_table(self) -> None:
-        # Allow a table of one element, because linkers emit one even if nothing uses it. No permitted instruction can
-        # reach it.
+        # Allow a table with at most one element, because linkers emit such a table even if the module never uses it.
+        # The table is harmless, because no permitted instruction can access it.
         self._expect(_FUNCREF, "a table of funcref")
         _check_limit("table elements", self._read_initial_size(), 1, BuildFault.USES_RUNTIME)
 
@@ -169,7 +170,7 @@ class _ModuleReader:
 
     def _read_global(self) -> None:
         self._read_value_type()
-        self._read_byte()  # mutability
+        self._read_byte()  # skip the mutability flag
         self._read_expression()
 
     def _read_export(self) -> None:
@@ -178,7 +179,7 @@ class _ModuleReader:
             self._entry_points.append((name, self._signatures[index]))
 
     def _read_code(self) -> None:
-        self._read_integer()  # size
+        self._read_integer()  # skip the size of the body
         count = len(self._signatures[len(self._callees)].parameters.split())
         for _ in range(self._read_integer()):
             count += self._read_integer()

@@ -13,7 +13,8 @@ MAX_HOST_CALLS = 128
 MAX_WRITES = 32
 """The maximum number of state keys that one call may write.
 
-It keeps a trade with its fee function's writes within MAX_TRANSACTION_BYTES, even with the longest names.
+A trade's transaction includes the writes of the fee function. This limit keeps that transaction within
+MAX_TRANSACTION_BYTES, even with the longest names.
 """
 
 StateKey = tuple[str, str, str, int]
@@ -23,7 +24,7 @@ _SIGN_BIT = 1 << 63
 _LOW_BITS = (1 << 64) - 1
 _NONE = -1
 _INSTRUMENT = "#"
-"""The prefix of a symbol in a StateKey. Without it, an instrument would clash with a base asset of the same name."""
+"""The prefix of a symbol in a StateKey. It keeps an instrument's state apart from that of an asset of the same name."""
 
 IMPORT_MODULE = "ledger"
 
@@ -81,9 +82,9 @@ class HostCall:
     The public methods are the functions that a module can import. They take indexes into `accounts` and `assets`, and
     raise TrapError.
 
-    When the call computes a trade's fee, `symbol` is the traded instrument. The module addresses it like one more
-    asset, with the index after the last real one. It can read the instrument's name and keep state for it, but an
-    instrument has no balances.
+    When the call computes a trade's fee, `symbol` is the traded instrument. The module addresses the instrument like an
+    extra asset, with the index `len(assets)`. With that index, the module can read the instrument's name and keep state
+    for the instrument, but cannot access a balance.
     """
 
     __slots__ = ("_accounts", "_assets", "_function", "_ledger", "_scopes", "changes", "writes")
@@ -209,7 +210,7 @@ def _join(low: int, high: int) -> int:
 
 
 def _read_word(name: str, word: int) -> int:
-    """Return eight bytes of a name, padded with zeros, as `i64.load` would read them from memory."""
+    """Return the 8-byte word number `word` of a name, padded with zeros, as a little-endian i64."""
     if word < 0:
         raise TrapError(f"word index {word} is negative")
     return int.from_bytes(name.encode()[8 * word : 8 * word + 8].ljust(8, b"\0"), "little", signed=True)

@@ -64,7 +64,7 @@ class FunctionRegistry:
         return self._sandboxes[name]
 
     def snapshot(self, versions: Mapping[str, FunctionChanged]) -> Iterator[Part]:
-        """Yield one immutable part per binary. Encoding it does not use wasmtime, so it is safe after a fork."""
+        """Yield one immutable part per binary. The parts are encoded without wasmtime, so a forked child can do it."""
         for name, binary in sorted(self._binaries.items()):
             yield Part(_format_part_name(versions[name]), immutable=True, encode=partial(bytes, binary))
 
@@ -107,8 +107,8 @@ def validate_function(source: bytes) -> bytes:
     except InvalidFunctionError as error:
         message = str(error)
         if error.__cause__ is not None:
-            # Add wasmtime's diagnostic for the function's author, without any backtrace. The diagnostic depends on the
-            # environment, so the message that the transactor stores must not include it.
+            # Append wasmtime's diagnostic, without its backtrace, to help the function's author. It is added only here,
+            # and not in Sandbox: the transactor stores Sandbox's messages, and the diagnostic is not deterministic.
             diagnostic = " ".join(str(error.__cause__).partition("Stack backtrace:")[0].split())
             message += f": {diagnostic[:_DIAGNOSTIC_CHARACTERS]}"
         if is_binary and error.build_fault is not None:

@@ -23,7 +23,8 @@ _STACK_BYTES = 1024 * 1024
 _INSTANTIATION_FUEL = 1 << 32
 """The fuel for creating an instance, which is in effect unlimited.
 
-Copying the data segments may use fuel. That is not charged to the call, because the module's size already bounds it.
+Creating an instance copies the module's data segments, which may use fuel. The call is not charged for this work,
+because the limit on the module's size already bounds it.
 """
 _TRAPS = {
     wasmtime.TrapCode.UNREACHABLE: "unreachable instruction",
@@ -37,8 +38,8 @@ class Sandbox:
     """One compiled module. Every call starts from the module's initial memory and globals, with full fuel.
 
     The constructor raises InvalidFunctionError for an invalid module. A failure of the machine, such as a failed
-    allocation, raises another exception. That exception must not become a transaction's status, because the other
-    replica would compute a different result.
+    allocation, raises a different exception, which callers must not turn into a reject. The other replica would not
+    have that failure, so the two would write different transactions.
     """
 
     def __init__(self, binary: bytes) -> None:
@@ -72,7 +73,8 @@ class Sandbox:
         raise RuntimeError(f"wasmtime reported {result.name}, which validation should have made impossible")
 
     def _instantiate(self) -> tuple[wasmtime.Store, wasmtime.Func]:
-        # Each instance gets its own store, because a store frees its instances only when it is freed itself.
+        # Give each instance its own store. wasmtime frees an instance only together with its store, so a shared store
+        # would grow with every call.
         store = wasmtime.Store(self._engine)
         store.set_fuel(_INSTANTIATION_FUEL)
         function = self._linked.instantiate(store).exports(store)[self._entry_point]
@@ -90,7 +92,7 @@ def assemble(text: bytes) -> bytes:
 
 @functools.lru_cache(maxsize=8)
 def _compile(binary: bytes) -> tuple[ModuleSummary, wasmtime.Module]:
-    """Validate and compile a binary. The cache lets a first call reuse the work of its registration."""
+    """Validate and compile a binary. The result is cached, so a function's first call does not compile it again."""
     if len(binary) > MAX_BINARY_BYTES:
         raise InvalidFunctionError(
             f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}", BuildFault.TOO_LARGE
@@ -110,13 +112,14 @@ def _create_engine() -> wasmtime.Engine:
     config = wasmtime.Config()
     config.consume_fuel = True
     config.max_wasm_stack = _STACK_BYTES
-    # `analyse_module` does not know the encodings that these proposals add.
+    # Disable these WebAssembly proposals, because `analyse_module` cannot parse the encodings that they add.
     config.wasm_threads = config.wasm_simd = config.wasm_relaxed_simd = config.wasm_tail_call = False
     config.wasm_gc = config.wasm_function_references = config.wasm_exceptions = False
     config.wasm_multi_value = config.wasm_multi_memory = config.wasm_memory64 = config.wasm_component_model = False
-    # Decoders fork to take snapshots, which is safe only without background threads.
+    # Compile without background threads. A decoder forks to take a snapshot, and forking is unsafe with such threads.
     config.parallel_compilation = False
-    # Do not optimize: the ledger waits during compilation, and a call spends most of its time in host functions anyway.
+    # Do not optimize. The ledger is blocked while a module compiles, and faster code would gain little, because a call
+    # spends most of its time in host functions.
     config.cranelift_opt_level = "none"
     # Use explicit bounds checks. Then wasmtime needs no signal handlers, and no memory mapping per instance.
     config.signals_based_traps = config.memory_init_cow = False

@@ -1,7 +1,9 @@
-"""Calls into and out of WebAssembly through wasmtime's unchecked C API. No other module uses its private names.
+"""Calls into and out of WebAssembly through wasmtime's unchecked C API.
 
-The public Python API looks up and converts types on every call, which costs more than the rest of a transaction.
-Here the types are checked once, by `analyse_module` and the linker.
+This is the only module that uses the private names of wasmtime.
+
+The public Python API looks up and converts types on every call, which costs more than the rest of a transaction. Here
+the types are checked once, by `analyse_module` and the linker.
 """
 
 import struct
@@ -14,7 +16,8 @@ from wasmtime import _bindings, _ffi
 from exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, MAX_HOST_CALLS, HostCall, TrapError
 from exchange.records.ledger.operations import MAX_ARGUMENTS
 
-# Arguments and results share an array of wasmtime_val_raw_t, a 16-byte little-endian union.
+# The buffer for a call's arguments, which its result then overwrites. Each value is a wasmtime_val_raw_t: a 16-byte
+# little-endian union, and so two c_int64. A 128-bit argument takes two values.
 _RawValues = c_int64 * (2 * 2 * MAX_ARGUMENTS)
 _FORMATS = {"i32": "i12x", "i64": "q8x"}
 _STATUS = struct.Struct("<i")
@@ -29,7 +32,8 @@ _create_trap = PYFUNCTYPE(c_void_p, c_char_p, c_size_t)(("wasmtime_trap_new", _f
 class _ActiveCall:
     """The state of the call in progress, which the callbacks read.
 
-    The HostBridge owns the callbacks. If they referred to the bridge itself, that would be a reference cycle.
+    This is a separate object to avoid a reference cycle: the HostBridge owns the callbacks, so they must not refer back
+    to the bridge.
     """
 
     def __init__(self) -> None:
@@ -56,7 +60,7 @@ class HostBridge:
     ) -> int | wasmtime.TrapCode:
         """Call a function that takes exactly these i64 parameters, and return its i32 result or its trap code.
 
-        An exception in a host function aborts the guest and is raised here.
+        An exception in a host function aborts the WebAssembly function, and is raised here.
         """
         active, values = self._active, self._values
         active.host, active.host_calls = host, 0
@@ -93,7 +97,9 @@ def _define_import(linker: wasmtime.Linker, name: str, active: _ActiveCall) -> o
             result = method(active.host, *unpack(values))
             if results:
                 values[0] = result
-        except BaseException as error:  # ctypes would swallow the exception, and the module would keep running
+        except BaseException as error:
+            # Save the exception for `HostBridge.call`, and abort the module with a trap. If the exception left this
+            # callback, ctypes would swallow it, and the module would keep running.
             active.errors.append(error)
             return int(_create_trap(b"host", 4))
         return 0

@@ -46,7 +46,7 @@ class OverloadedError(LedgerError):
 
 
 class OutcomeUnknownError(LedgerError):
-    """The operations were submitted, and may have been executed or may still be."""
+    """The operations were submitted, but their outcome is unknown. They may have been executed, or may be later."""
 
     code = "outcome_unknown"
 

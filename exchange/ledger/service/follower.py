@@ -55,7 +55,7 @@ class TransactionActivity:
 
 
 class ComputeFollower:
-    """Handles the subscription to sequenced transactions. `index` counts them."""
+    """Handles the subscription to sequenced transactions. `index` is the number of transactions sequenced so far."""
 
     def __init__(self, pipeline: SubmissionPipeline) -> None:
         self._pipeline = pipeline
@@ -87,9 +87,15 @@ class CommitFollower:
         self._on_progress = on_progress
         self.activity = TransactionActivity()
         self.initial_index = 0
-        """The number of committed transactions when the process started. They are not reported as activity again."""
+        """The number of transactions that were already committed when the process started.
+
+        They are not passed to `activity`, so that a restart does not count them or log their alerts again.
+        """
         self.required_index = 0
-        """The stream's end when the service last connected. The service is not ready until the view has reached it."""
+        """The number of transactions that the view must have before the service is ready.
+
+        It is the end of the `transactions` stream at the time when the service last connected.
+        """
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Note how far the view must catch up."""

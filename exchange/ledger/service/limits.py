@@ -12,11 +12,11 @@ class LedgerServiceLimits:
     ledger_in_flight_operations: int = 20_000
     """Submitted operations whose transactions are not committed yet. At the limit, further requests wait."""
     ledger_in_flight_bytes: int = 8 * 1024 * 1024
-    """Encoded size of those operations. At the limit, further requests wait."""
+    """Total encoded size of the operations in flight. At the limit, further requests wait."""
     ledger_waiting_requests: int = 64
-    """Requests of one token holder that may wait to submit, and separately to read the log. Any more are rejected."""
+    """Requests of one token holder that may wait to submit. As many may wait to read the log. Any more are rejected."""
     ledger_timeout_ms: int = 10_000
-    """Time for a request to reach its wait level, and for a read of the log."""
+    """Timeout for a request to reach its wait level. It also applies to each read of the log."""
     ledger_read_percent: int = 20
     """Share of the time for which queries may occupy the sequencer with reads of the log. Further reads wait."""
 
@@ -26,7 +26,7 @@ class LedgerApiLimits:
     """Limits on the memory and time that HTTP clients can take."""
 
     ledger_connections: int = 1_024
-    """Open connections on the TCP port, and separately on the Unix socket. At the limit, a new one evicts another."""
+    """Open connections on the TCP port. The Unix socket may have as many. At the limit, a new one evicts another."""
     ledger_request_bytes: int = 2 * 1024 * 1024
     """Size of a request body."""
     ledger_token_bytes: int = 16 * 1024 * 1024

@@ -23,10 +23,10 @@ from exchange.streams.api import Publication, ReadGapError
 
 _FIRST = attrgetter("first")
 MAX_OVERTAKEN_S = 60
-"""The timeout for the oldest batch, if it makes no progress although later operations have been committed.
+"""How long an operation may stay unanswered while later operations are being committed, in seconds.
 
-An operation that waits for a recall is overtaken only for a few seconds. After this timeout, the pipeline concludes
-that the operation's transaction is missing.
+Later operations do overtake one that waits for a recall, but only for a few seconds. If the oldest batch is stuck for
+longer than this timeout, the pipeline concludes that one of its transactions is missing.
 """
 
 
@@ -38,12 +38,15 @@ class WaitLevel(StrEnum):
     COMMITTED = "committed"
     """Durable, and therefore final."""
     READABLE = "readable"
-    """Also visible to the queries of the same service."""
+    """Committed, and visible to the queries of the same service."""
 
 
 @dataclass(slots=True)
 class _Batch:
-    """The operations of one request, at the stream positions [first, end). `count` counts each operation of a chain."""
+    """The submissions of one request, at the stream positions [first, end).
+
+    `count` is the number of operations. It can exceed the number of submissions, because a chain has several.
+    """
 
     first: int
     end: int
@@ -73,9 +76,10 @@ class SubmissionPipeline:
         self._committed_end = 0
         """One more than the highest stream position that has a committed transaction."""
         self._overtaken_seconds: set[int] = set()
-        """The seconds in which the ledger has committed transactions while the oldest batch was overtaken and stuck.
+        """The timer for MAX_OVERTAKEN_S: the seconds for which the oldest batch has been overtaken and stuck.
 
-        Counting these instead of the elapsed time leaves out outages of the ledger.
+        A second is added only if the ledger committed a transaction in it. An outage of the ledger therefore does not
+        count against the timeout.
         """
         self._in_flight_bytes = 0
         self.in_flight = 0
@@ -91,7 +95,7 @@ class SubmissionPipeline:
         return self._publication.name if self._batches else None
 
     def has_room(self, count: int, size: int) -> bool:
-        """Return whether `count` more operations of `size` bytes in all fit. Any batch fits an empty pipeline."""
+        """Return whether a batch of `count` operations and `size` bytes fits. Any batch fits an empty pipeline."""
         return not self._batches or (
             self.in_flight + count <= self._limits.ledger_in_flight_operations
             and self._in_flight_bytes + size <= self._limits.ledger_in_flight_bytes
@@ -100,7 +104,7 @@ class SubmissionPipeline:
     def publish(
         self, payloads: Sequence[bytes], wait: WaitLevel, now: MonotonicSeconds, count: int
     ) -> asyncio.Future[list[Transaction]]:
-        """Publish a non-empty batch of `count` operations. Cancelling the returned future does not withdraw it."""
+        """Publish a non-empty batch of `count` operations. Cancelling the returned future does not stop them."""
         first, answer = self._publication.next, asyncio.get_running_loop().create_future()
         self._publication.stage(payloads)
         batch = _Batch(first, first + len(payloads), count, sum(map(len, payloads)), now, answer)
@@ -112,7 +116,7 @@ class SubmissionPipeline:
         return answer
 
     def on_computed(self, payloads: Sequence[bytes]) -> None:
-        """Answer requests from sequenced transaction records. They are decoded only if a request waits for them."""
+        """Answer the requests that wait for the level `computed`, given newly sequenced transaction records."""
         if not self._awaiting_compute:
             return
         for batch, transaction in self._match(map(decode_transaction, payloads)):
@@ -130,7 +134,7 @@ class SubmissionPipeline:
         self._awaiting_compute.clear()
 
     def on_committed(self, transactions: Sequence[Transaction]) -> None:
-        """Answer requests from durable transactions. Raises ReadGapError if an operation's transaction is missing."""
+        """Answer requests, given newly durable transactions. Raises ReadGapError if a transaction is missing."""
         if not self._batches:
             return
         for batch, transaction in self._match(transactions):
@@ -161,7 +165,8 @@ class SubmissionPipeline:
     def _match(self, transactions: Iterable[Transaction]) -> Iterator[tuple[_Batch, Transaction]]:
         """Yield (batch, transaction) for each transaction that belongs to a batch in flight.
 
-        Other transactions of this stream are skipped. An earlier process of the same name may have submitted them.
+        A transaction can come from this operations stream and still belong to no batch, because an earlier process of
+        the same name wrote to the same stream. Such a transaction is skipped.
         """
         stream, batch = self._publication.name, None
         for transaction in transactions:

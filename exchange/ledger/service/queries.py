@@ -28,9 +28,10 @@ from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, Utc
 from exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 
 _MAX_CHARGE_NS = 20_000_000
-"""The maximum time that one read is charged against `ledger_read_percent`.
+"""The most time that one read of the log counts towards the limit `ledger_read_percent`.
 
-A read that takes longer has mostly waited in a queue, and has not kept the sequencer busy.
+That limit is about the time for which reads keep the sequencer busy. A read that takes longer than this has spent most
+of its time waiting in a queue.
 """
 
 ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
@@ -38,7 +39,7 @@ ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
 
 PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0
-"""A page of transactions ends early once its records reach PAGE_BYTES, or reading them has taken this long."""
+"""The time limit for reading one page of transactions. A page ends early at this limit, or at PAGE_BYTES."""
 
 _SCANNED_KEYS = 2_000
 """The number of keys that a listing scans before it yields to the event loop."""
@@ -56,8 +57,8 @@ LEDGER_PAGE_SIZE = 1_000
 class PacedReader:
     """Reads old transactions from the sequencer, slowly enough not to delay the orders on the sequencer's event loop.
 
-    Token holders take turns, and each turn reads one block. Every read is followed by a pause in proportion to its
-    duration. So an order waits for at most one read.
+    Token holders take turns, and each turn reads one block. After each read, the reader pauses for a time that is
+    proportional to the read's duration. So an order waits for at most one read.
     """
 
     def __init__(
@@ -99,7 +100,9 @@ class BackwardCursor:
         position = self._state.find_position(transaction_id)
         assert position is not None
         if 0 < self._first - position < len(self._payloads):
-            # Ignore errors: this also reads earlier blocks, which may be unreadable even if the wanted one is not.
+            # The wanted transaction lies shortly before the cached block, so prefetch the transactions that precede it.
+            # Ignore errors, because the prefetch may hit an unreadable block even if the wanted transaction is
+            # readable. `_load` below then reads that transaction directly.
             with suppress(LogError, ReadGapError):
                 await self._read_behind(position)
         if not self._has(position):
@@ -151,7 +154,7 @@ class Balance(NamedTuple):
 
 
 class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
-    """Part of a result. `next` is the `after` or `start` of the next page, or None if this is the last."""
+    """One page of a result. To get the next page, pass `next` as `after` or `start`. It is None on the last page."""
 
     items: list[_Item]
     next: _Cursor | None
@@ -202,7 +205,7 @@ class LedgerQueries:
 
     @property
     def trades_noted_since(self) -> UtcNs | None:
-        """The time since which `last_trades` and `amendments` are complete. None before `tracks_last_trades`."""
+        """The time from which `last_trades` and `amendments` cover every trade, or None if they are not tracked."""
         return self._state.trades_noted_since
 
     def last_trades(self) -> dict[str, tuple[int, int]]:
@@ -210,7 +213,7 @@ class LedgerQueries:
         return {source.removeprefix(TRADES_PREFIX): trade for source, trade in self._state.last_trades.items()}
 
     def amendments(self, account: str) -> dict[str, int]:
-        """Return the number of an account's busts and corrections since the latest trade, by symbol partition."""
+        """Count an account's busts and corrections in each symbol partition, since that partition's latest trade."""
         by_source = self._state.amendments.items()
         return {source.removeprefix(TRADES_PREFIX): it[account] for source, it in by_source if account in it}
 
@@ -255,7 +258,7 @@ class LedgerQueries:
         return self._require_account(account).last_id
 
     def overdrafts(self, account: str) -> dict[str, int]:
-        """Return the minor units by which a credit-checked participant is beyond its lines, by asset."""
+        """Return by how many minor units a credit-checked participant exceeds its credit line, by asset."""
         return self._state.find_overdrafts(account)
 
     async def overdrawn(self, after: str = "", limit: int = 100) -> QueryPage[tuple[str, int], str]:
@@ -296,7 +299,7 @@ class LedgerQueries:
     async def function_state(
         self, name: str, after: ValueKey | None = None, limit: int = 100
     ) -> QueryPage[tuple[ValueKey, int], ValueKey]:
-        """Return a function's keys and values in ascending order of key. They outlive the function's removal."""
+        """Return a function's keys and values in ascending order of key. This also works for a removed function."""
         if name not in self._state.functions:
             raise NotFoundError("function", name)
         values = self._state.values.get(name, {})
@@ -310,7 +313,7 @@ class LedgerQueries:
         return await BackwardCursor(self._state, self._read).fetch(transaction_id)
 
     async def history(self, account: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return the transactions with an entry for an account, newest first. A short page need not be the last."""
+        """Return the transactions with an entry for an account, newest first. More may follow a short page."""
 
         def previous(transaction: Transaction) -> int | None:
             return next((entry.previous for entry in transaction.entries if entry.account == account), None)
@@ -318,7 +321,10 @@ class LedgerQueries:
         return await self._follow(self._require_account(account).last_id, previous, start, limit)
 
     async def find(self, reference: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return each submitter's first use of a reference, newest first. An empty page need not be the last."""
+        """Return the transaction in which each submitter first used a reference, newest first.
+
+        A page can be empty although more pages follow.
+        """
         self._check_limit(limit)
         head = self._state.last_uses.get(hash_reference(reference), 0)
         page = await self._follow(head, lambda each: each.previous_use, start, LEDGER_PAGE_SIZE)
@@ -326,7 +332,7 @@ class LedgerQueries:
         return QueryPage(found[:limit], found[limit].id if len(found) > limit else page.next)
 
     async def alerts(self, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return the transactions with alerts, newest first. A short page need not be the last."""
+        """Return the transactions with alerts, newest first. More may follow a short page."""
         return await self._follow(self._state.last_alert, lambda each: each.details.previous_alert, start, limit)
 
     async def _follow(
@@ -334,8 +340,8 @@ class LedgerQueries:
     ) -> QueryPage[Transaction, int]:
         """Return a page of a linked list of transactions, newest first. The list starts at the id `head`.
 
-        `previous` returns the id of the next older transaction in the list, or 0 at its end. It returns None for a
-        transaction that is not in the list.
+        `previous` takes a transaction, and returns the id of the next older one in the list, or 0 if there is none. It
+        returns None if the given transaction is not in the list.
         """
         self._check_limit(limit)
         if start is not None and skip_lost(self._state.lost_ids, start) > start:
@@ -352,7 +358,7 @@ class LedgerQueries:
                 transaction = await cursor.fetch(next_id)
             except LedgerError:
                 if found:
-                    break  # return what is readable; the next page reports the error
+                    break  # return the transactions read so far; the request for the next page will get the error
                 raise
             if (earlier := previous(transaction)) is None:
                 raise InvalidRequestError(invalid_start)
@@ -365,8 +371,9 @@ class LedgerQueries:
     ) -> QueryPage[_Key, _Key]:
         """Return the next page of `keys` in ascending order, by scanning all of them.
 
-        A sorted index would avoid the scan, but would slow down every update, and listings are rare. The state can
-        change between the slices of a scan, so keys that were removed meanwhile are left out.
+        A sorted index would avoid the scan, but would slow down every update, and listings are rare. The scan yields to
+        the event loop between slices, so the state can change meanwhile. Keys that were deleted during the scan are
+        left out of the page.
         """
         self._check_limit(limit)
         found: list[_Key] = []

@@ -45,9 +45,9 @@ from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 _SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"
 _CATCH_UP_DELAY_S = 0.001
-"""The delay from publishing a batch until the view applies the transactions that it has put aside.
+"""The delay between publishing a batch and applying the view's deferred transactions (see view.py).
 
-It lets the event loop send the batch first, so that the view catches up while the transactors execute the batch.
+The delay lets the event loop send the batch first. The view then catches up while the transactors execute the batch.
 """
 
 
@@ -160,14 +160,15 @@ class LedgerService:
     def indexes(self) -> LedgerIndexes:
         """The ids of the latest computed, committed and readable transactions.
 
-        The view applies all committed transactions before it is read, so the last two differ only after a restart.
+        The committed and the readable id differ only while the view catches up after a restart. At other times, the
+        view applies all committed transactions before it is read.
         """
         state = self._view.state
         commit = max(state.last_id, state.find_last_id(self._committed.initial_index))
         return LedgerIndexes(max(commit, state.find_last_id(self._computed.index)), commit, state.last_id)
 
     def status(self) -> LedgerStatus:
-        """Return the service's status, without the fields that its process adds."""
+        """Return the service's status. The process that runs the service fills in the remaining fields."""
         state, oldest = self._view.state, self._pipeline.oldest_submitted_at
         return LedgerStatus(
             ready=not self.not_ready_reason,
@@ -242,7 +243,9 @@ class LedgerService:
             raise UnavailableError(f"force: {Rules.has_forced_operations.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
-            return _encode_submissions(submissions)  # a freeze is urgent, and must not wait behind a batch of payouts
+            # Let a single freeze skip the queue and exceed the in-flight limit. It is urgent, and must not wait behind
+            # a batch of payouts.
+            return _encode_submissions(submissions)
         if (waiting := self._waiting[holder]) >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{waiting} requests of {holder} are waiting (ledger_waiting_requests); retry later")
         self._waiting[holder] += 1
@@ -251,7 +254,9 @@ class LedgerService:
             size, allowed = sum(map(len, payloads)), self._limits.ledger_in_flight_bytes
             if size > allowed:
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
-            async with self._admission.take_turn(holder):  # so that small batches do not starve a large one
+            # Wait for room one request at a time. Otherwise small batches could keep taking the room that a large one
+            # is waiting for.
+            async with self._admission.take_turn(holder):
                 while not self._is_closing and not self._pipeline.has_room(count, size):
                     await self._wait_for_progress()
         finally:
@@ -266,13 +271,15 @@ class LedgerService:
         cursor, reversals = BackwardCursor(self._view.state, partial(self._reader.read, holder)), {}
         size, allowed = 0, self._limits.ledger_in_flight_bytes
         for original, repeats in sorted(Counter(ids).items(), reverse=True):
-            # If the original is computed but not committed yet, wait for it. Otherwise the reversal would have no legs
-            # and be rejected, and a retry under the same reference would get the same outcome.
+            # If the transaction to reverse is computed but not committed yet, wait until the view has it. Otherwise its
+            # entries could not be copied into the reversal, and the transactor would reject the reversal. That reject
+            # would use up the reference, so a retry would fail too.
             while not self._is_closing and self._is_only_computed(original):
                 await self._wait_for_progress()
             exists = self._view.state.find_position(original) is not None
             reversals[original] = (await cursor.fetch(original)).reversal() if exists else Reversal(original)
-            # Legs can make a request a thousand times larger, so check its size before it is built.
+            # Check the size here, before the submissions are built. Adding the legs can make a request a thousand times
+            # larger.
             size += repeats * len(encode(reversals[original]))
             if size > allowed:
                 raise TooLargeError(f"operations: the reversed entries exceed {allowed} bytes; send smaller batches")
@@ -281,8 +288,8 @@ class LedgerService:
     def _order_freezes(self, submissions: Sequence[Submission]) -> Sequence[Submission]:
         """Set `in_order` on each freeze that follows an operation on the same account in this request.
 
-        A freeze normally overtakes the account's waiting operations. It must not overtake those of its own request,
-        such as a final payout.
+        A freeze normally overtakes the account's waiting operations. But if a request pays out an account and then
+        freezes it, the payout must come first.
         """
         if not any(type(each.operation) is FreezeAccount for each in submissions):
             return submissions
@@ -312,8 +319,8 @@ class LedgerService:
 def _count_operations(submissions: Sequence[Submission]) -> int:
     """Return the number of operations, counting each operation of a chain.
 
-    The limits on this number bound the work that trades may have to wait for, and a chain is the work of all its
-    operations.
+    The limits on this number exist to bound the transactor's work, because trades queue behind that work. A chain costs
+    as much as all its operations together.
     """
     return sum([len(each.operation.operations) or 1 if type(each.operation) is Chain else 1 for each in submissions])
 
@@ -331,7 +338,7 @@ def _encode_submissions(submissions: Sequence[Submission]) -> list[bytes]:
 
 
 def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
-    """Return the ids of the transactions that the submissions reverse, also in a chain or by force."""
+    """Return the ids of the transactions that the submissions reverse, including chained and forced reversals."""
     ids = []
     for submission in submissions:
         operation = submission.operation

@@ -1,9 +1,11 @@
 """The state that queries read: a transactor's checkpoint plus the committed transactions after it.
 
-Applying a batch of transfers to the view takes as long as receiving and answering the batch. The submitter need not
-wait for that. To accept its next request, the service needs only the assets and the rules, and a transfer changes
-neither. The view therefore puts such transactions aside. It applies them before the next query, or while the
+Applying a batch of transfers to the view takes as long as receiving and answering the batch. The view therefore defers
+such transactions, so that the submitter gets its answer sooner. It applies them before the next query, or while the
 transactors execute the next request.
+
+Deferring is safe, because the service needs only the assets and the rules to accept a request, and a transfer changes
+neither.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,7 +21,10 @@ from exchange.streams.api import History, ReadGapError, StreamClient
 
 
 class LedgerView:
-    """Follows the `transactions` stream. It executes nothing, because a transaction carries its results."""
+    """A copy of the ledger's state that follows the `transactions` stream.
+
+    The view does not execute operations. It only applies the results that each transaction contains.
+    """
 
     kind = TRANSACTOR
     """The decoder whose checkpoints the view restores."""
@@ -32,7 +37,7 @@ class LedgerView:
         self._unapplied: list[Transaction] = []
         self._last_id = state.last_id
         self.count = state.count
-        """The number of transactions in the checkpoint and after it, which is the next stream position."""
+        """The number of transactions that the view has, including those in its checkpoint: the next stream position."""
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Load a transactor's uncompressed snapshot. Raises ValueError if it has another format."""
@@ -57,9 +62,10 @@ class LedgerView:
     def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:
         """Take durable records that begin at stream position `first`, and return their transactions.
 
-        `waiting_stream` is the operations stream of the submitters that wait for an answer. If all the transactions
-        come from it and change only balances, they are put aside until `catch_up` or a read of `state`.
-        Records that the checkpoint already covers are skipped. Raises ReadGapError if a transaction is missing.
+        `waiting_stream` is this service's operations stream, if any submitter is waiting for an answer. If all the
+        transactions come from that stream and change only balances, they are not applied yet. They are deferred until
+        `catch_up` or a read of `state`. Records that the checkpoint already covers are skipped. Raises ReadGapError if
+        a transaction is missing.
         """
         transactions = list(map(decode_transaction, payloads[max(0, self.count - first) :]))
         last_id = self._last_id
@@ -75,11 +81,11 @@ class LedgerView:
         return transactions
 
     def catch_up(self) -> None:
-        """Apply the transactions that were put aside."""
+        """Apply the deferred transactions."""
         for transaction in self._unapplied:
             self._state.apply(transaction)
-        # If `apply` raises, the list is not cleared. Later queries then fail too, instead of reading a state with a
-        # gap.
+        # Clear the list only after the loop. If `apply` raises, the next query then runs into an error too, instead of
+        # reading a state that lacks some transactions.
         self._unapplied.clear()
 
 

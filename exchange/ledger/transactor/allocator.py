@@ -4,7 +4,8 @@ A matcher's budget request or a submission may need funds that are in the budget
 *demand*. Demands wait in one queue for each account and asset, and are served in order:
 
 - If the spare funds do not cover the first demand, the allocator recalls the unused budgets of the other partitions.
-- When those have responded, or after a timeout, a budget request is granted what it needs, or else all that is spare.
+- A budget request is granted when those partitions have responded, or after a timeout. If the spare funds are still too
+  small, it gets all of them.
 - A submission's demand stays first in the queue until the submission has executed. Otherwise a later budget request
   could take the recalled funds back.
 """
@@ -28,15 +29,19 @@ from exchange.records.trading.credit import (
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
-"""The timeout of a recall. Without it, a stopped partition would block even the funds that are not in its budget."""
+"""The timeout of a recall.
+
+Without it, a demand would wait for a stopped partition for ever. So would the demands behind it in the queue, even if
+the account's spare funds covered them.
+"""
 
 
 class Allocator:
     """Serves the ledger's `demands`. It calls back into the transactor:
 
     - `emit` applies and outputs a transaction.
-    - `on_recall` is called when a recall for waiting submissions may have ended.
-    - `resume` is called instead of `on_recall` before the rule `schedules_submissions`. It takes a stream, the time,
+    - `on_recall` retries a waiting submission. It is called whenever the recall for that submission may have ended.
+    - `resume` replaces `on_recall` in logs from before the rule `schedules_submissions`. It takes a stream, the time,
       and whether the wait has timed out.
     """
 
@@ -52,7 +57,7 @@ class Allocator:
         self._on_recall = on_recall
         self._resume = resume
         self._due: OrderedDict[FundsKey, None] = OrderedDict()
-        """The queues that have changed, and that `serve` must look at. Empty between input records."""
+        """The keys of the demand queues that `serve` must look at next. It is empty between input records."""
 
     def add(self, key: FundsKey, demand: Demand) -> None:
         """Queue a demand. Call `serve` afterwards."""
@@ -62,11 +67,12 @@ class Allocator:
     def earmark(self, key: FundsKey, number: int, now: UtcNs) -> None:
         """Queue a demand for the waiting submission `number`. Call `serve` afterwards.
 
-        The funds are then recalled, and no later budget request gets them before `release` is called.
+        This *earmarks* the funds: they are recalled, and no later budget request gets them before `release` is called.
         """
         queue = self._ledger.demands.get(key)
-        # Share the last demand only if its recall has not been sent yet. An earlier recall may miss funds that were
-        # freed since, by a fill or a cancel that the submitter already knows of.
+        # If the last demand is also for submissions, join it, but only if its recall has not been sent yet. A fill or a
+        # cancel may have freed funds after that recall, and the submitter may be counting on those funds. Only a new
+        # recall would fetch them.
         if queue and queue[-1].source == SUBMISSIONS and not queue[-1].recall:
             queue[-1].request = number
         else:
@@ -92,8 +98,10 @@ class Allocator:
 
         `since` is the time at which the submission arrived. The recall does not time out while a partition is still
         answering earlier recalls. Otherwise the last submissions of a large batch would be rejected only because the
-        batch is long. If a partition has stopped, the whole batch waits for one timeout, and not for one per
-        submission.
+        batch is long.
+
+        The timeout runs from each submission's arrival. So if a partition has stopped, all the submissions of a batch
+        time out together, and not one after another.
         """
         queue = self._ledger.demands.get(key)
         if not queue or queue[0].source != SUBMISSIONS or not queue[0].recall:
@@ -154,7 +162,10 @@ class Allocator:
                 demands.pop(key, None)
 
     def revoke_uncovered(self, keys: Iterable[FundsKey], now: UtcNs) -> None:
-        """Take back budgets that exceed the funds, as after a bust. A matcher that needs them requests them again."""
+        """Revoke the part of each account's budgets that its funds do not cover, for example after a bust.
+
+        A matcher that is then short of budget sends a new request.
+        """
         state = self._ledger.state
         for account, asset in keys:
             if (deficit := state.find_uncovered(account, asset)) > 0:
@@ -168,9 +179,9 @@ class Allocator:
     def _raise_demands(self, key: FundsKey, partition: str, returned: int) -> None:
         """Increase a partition's waiting request by the amount that this partition has just returned in a recall.
 
-        The matcher asked only for what it lacked on top of its budget, and that budget is now smaller. Without this
-        increase, the grant would be too small, but would not be marked as short. The matcher would ask again, and two
-        partitions could recall the same funds from each other until their orders time out.
+        A matcher requests only the difference between what it needs and its budget. Returning funds has lowered the
+        budget, so the difference has grown. A grant of the original amount would be too small, and the matcher would
+        ask again. Two partitions could then keep recalling the same funds from each other until their orders time out.
         """
         for demand in self._ledger.demands.get(key, ()):
             if demand.source == partition and demand.wanted is not None:
@@ -194,8 +205,9 @@ class Allocator:
         if demand.recall:
             return
         builder = TransactionBuilder(self._ledger, now)
-        # Ask even the partitions that have no budget in this asset. Their unbooked trades may have earned some of it,
-        # and those trades reach the ledger before the response.
+        # Send the recall even to the account's partitions that have no budget in this asset. The account may have
+        # earned the asset there, in trades that are not booked yet. Those trades reach the ledger before the
+        # partition's response, so waiting for the response ensures that they are counted.
         demand.awaited = [name for name in builder.state.budgets.get(key[0], ()) if name != demand.source]
         demand.recall = builder.state.last_id + 1
         builder.effects += (RecallBudget(*key, partition, demand.recall) for partition in demand.awaited)
@@ -211,7 +223,7 @@ class Allocator:
     def _grant(self, key: FundsKey, demand: Demand, now: UtcNs) -> None:
         builder = TransactionBuilder(self._ledger, now)
         budget = find_budget(builder, demand.source, *key)
-        assert budget is not None  # closing a budget also removes its demands
+        assert budget is not None  # the budget still exists, because closing it would have removed this demand
         grant_budget(builder, budget, demand.request, *choose_grant(builder, budget, demand.wanted))
         self._emit(builder, AdjustBudgets(*key))
 

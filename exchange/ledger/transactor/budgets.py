@@ -37,7 +37,7 @@ def book_return(builder: TransactionBuilder, partition: str, report: BudgetRetur
 def spend_budget(
     builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
 ) -> bool:
-    """Deduct the exact cost of a fill from the ledger's copy of a budget. The matcher has already done so in its copy.
+    """Deduct the exact cost of a fill from the ledger's copy of a budget. The matcher has already charged its copy.
 
     Return whether the budget exists and covered the whole cost. The cost is negative if a fill in a collateralized
     contract frees cash.
@@ -47,8 +47,8 @@ def spend_budget(
         return False
     amount, reserved = int(budget.amount) - cost, int(budget.reserved)
     if is_maker:
-        # A resting order has reserved this cost. Release that now, or the balance would show the fill as both paid
-        # and reserved until the matcher's next report.
+        # The maker's order was resting, so this cost is part of `reserved`. Take it out now, without waiting for the
+        # matcher's next report. Otherwise the balance would show the cost twice: as paid and as reserved.
         released = cost if cost > 0 else 0
         reserved = reserved - released if reserved > released else 0
     changed = BudgetChanged(account, asset, partition, budget.request, pack_amount(amount), pack_amount(reserved))
@@ -85,10 +85,10 @@ def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: in
 
 
 def block_orders(builder: TransactionBuilder, account: str, partition: str) -> None:
-    """Instruct a matcher to cancel the orders of a blocked account, and to reject those that wait for funds."""
+    """Instruct a matcher to cancel the orders of a blocked account, and to reject its parked orders."""
     state = builder.state
     if not state.rules.blocks_accounts:
-        return  # under these rules, the matcher cancels the orders when a grant says that no funds are free
+        return  # older rules have no BlockOrders: the matcher cancels the orders when a grant finds no free funds
     if account in state.frozen:
         detail = "the operator has frozen the ledger account"
     elif overdrafts := state.find_overdrafts(account):
@@ -101,18 +101,22 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
 
 
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
-    """Return the exact amount to grant for a request, and whether the grant is short: all that the account has left."""
+    """Return the exact amount to grant for a request, and whether the grant is *short*.
+
+    A grant is short if the request is for more than the account has left, or for everything. It then consists of all
+    that is left.
+    """
     spare = builder.state.find_spare(budget.account, budget.asset)
-    # Other matchers may still spend funds whose revocation has not reached them. This partition's matcher cannot,
-    # because it receives its revocations before this grant.
+    # Subtract the funds that were revoked from other partitions, but that their matchers may still spend. Funds revoked
+    # from this partition are safe to grant, because its matcher receives the revocation before the grant.
     spare -= builder.state.find_unconfirmed(budget.account, budget.asset, except_in=budget.partition)
-    # A negative budget was overspent, and that amount has already left the balance. So raising the budget to 0 costs no
-    # spare funds.
+    # If the budget is negative, also grant the amount that raises it to 0. That takes no spare funds, because the
+    # overspent amount has already been debited from the balance.
     most = max(0, spare) + max(0, -int(budget.amount))
     if wanted is None or wanted > most:
         return most, True
-    # Add half of the remaining funds, so that the next orders need not wait. The other half stays free, so that
-    # another partition can get a budget without a recall.
+    # Grant what is wanted plus half of the remaining funds, so that the next orders need not wait. The other half stays
+    # free, so that another partition can get a budget without a recall.
     unit = to_exact(1, builder.scale(budget.asset))
     return wanted + (most - wanted) // (2 * unit) * unit, False
 

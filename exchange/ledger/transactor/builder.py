@@ -42,7 +42,7 @@ class RejectedError(Exception):
 
 
 class Savepoint(NamedTuple):
-    """The numbers of entries and effects at some point of a transaction."""
+    """A point to which a transaction can be rolled back: how many entries and effects it had then."""
 
     entries: int
     effects: int
@@ -54,8 +54,8 @@ START = Savepoint(0, 0)
 class TransactionBuilder:
     """The pending entries and effects of the next transaction. Amounts are in minor units.
 
-    The builder never changes the ledger. Its queries include the pending changes, and a rollback discards those
-    changes. `functions` and `alerts` are kept after a rollback, because they show what went wrong.
+    The builder never changes the ledger. The builder's queries include the pending changes, and a rollback discards
+    those changes. `functions` and `alerts` are kept after a rollback, because they show what went wrong.
     """
 
     def __init__(self, ledger: Ledger, time: UtcNs) -> None:
@@ -71,7 +71,8 @@ class TransactionBuilder:
         self.is_within_budgets = False
         """Whether this is a trade that the budgets of both sides have covered in full.
 
-        No budget can have become uncovered then, so the transactor need not look for budgets to revoke.
+        Such a trade cannot leave an account with more budget than funds, so the transactor need not look for budgets to
+        revoke.
         """
         self._balances: dict[tuple[str, str], tuple[int, int]] = {}
         # Whether any entry has left an available balance negative, and whether any number has exceeded 64 bits. The
@@ -80,7 +81,10 @@ class TransactionBuilder:
 
     @property
     def is_unusual(self) -> bool:
-        """Whether `find_shortfalls` or `find_overflows` can find anything."""
+        """Whether any entry has left an available balance negative, or has a number beyond 64 bits.
+
+        If not, the checks for shortfalls and overflows can be skipped.
+        """
         return self._has_overdraft or self._is_wide
 
     def has_account(self, account: str) -> bool:
@@ -127,7 +131,7 @@ class TransactionBuilder:
         """Add an entry with signed changes, without checking it. The account and the asset must exist."""
         key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
         total, held = self._balances.get(key) or stored.balances.get(asset, (0, 0))
-        if type(total) is not int or type(held) is not int:  # the test is faster than the conversion
+        if type(total) is not int or type(held) is not int:  # testing the type is faster than always calling `int()`
             total, held = int(total), int(held)
         total += amount
         held += held_change
@@ -247,7 +251,8 @@ class TransactionBuilder:
     def _list_withholding(self, account: str, asset: str, shortfall: int) -> list[str]:
         """Return the partitions that are to blame for a shortfall, because they have not answered a recall.
 
-        The result is empty unless the unreserved parts of their budgets would together cover the shortfall.
+        A partition would return only the part of its budget that open orders do not reserve. If those parts together
+        would not cover the shortfall, no partition is to blame, and the result is empty.
         """
         demands = self.ledger.demands.get((account, asset))
         if not demands or not self.state.rules.names_silent_partitions:
@@ -269,8 +274,8 @@ class TransactionBuilder:
     def find_shortfalls(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
         """Yield (account, asset, shortfall) for each negative available balance that has fallen since a savepoint.
 
-        A negative balance that has not fallen is accepted. So an account that a trade has overdrawn can still receive
-        funds and post its holds.
+        A balance that was already negative and has not fallen further is not a shortfall. So an account that a trade
+        has overdrawn can still receive funds and post its holds.
         """
         if not self._has_overdraft:
             return
@@ -289,8 +294,8 @@ class TransactionBuilder:
     def find_overflows(self, since: Savepoint = START) -> Iterator[Entry]:
         """Yield the entries after a savepoint that overflow the 128-bit range.
 
-        An entry overflows if its amount is out of range, or if it moves the total away from zero and leaves it out of
-        range.
+        An entry overflows if its amount or the resulting total is out of range. A total that is out of range is allowed
+        if the entry has moved it towards zero.
         """
         if not self._is_wide:
             return

@@ -3,9 +3,10 @@
 The ledger recognizes a retry by its reference, but cannot remember every reference for ever. The window collects the
 references of consecutive operations in *pages*, and forgets the oldest page once enough operations have followed it.
 
-A very late retry must still not be executed twice. So the window also keeps a *horizon*, a time by which every
-forgotten reference had been created and used. If an operation's reference is unknown and its `created_at` is after the
-horizon, it is certainly new. If its `created_at` is not after the horizon, it may be a retry, and is rejected.
+A very late retry must still not be executed twice. So the window also keeps a time called the *horizon*: every
+forgotten reference was created and used no later than that. For an operation with an unknown reference, there are two
+cases. If its `created_at` is after the horizon, the operation is certainly new. Otherwise it may be a retry, and is
+rejected.
 """
 
 import struct
@@ -28,7 +29,7 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 PAGE_OPERATIONS = 8_192
 
 _BUSY_NS = 10 * SECOND_NS
-"""While a request is unfinished, a page is not dropped until this long after it was closed."""
+"""The minimum time for which a closed page is kept while a request is unfinished (see `count_operation`)."""
 
 _SHARDS = 64
 """The number of dicts over which the keys are spread.
@@ -42,7 +43,8 @@ _TIMES_PART = "window-times"
 _DIGEST_BYTES = 8
 """The length of the digest that identifies an operation.
 
-If a reference is reused for a different operation, that is mistaken for a duplicate with a probability of 2**-64.
+If a reference is reused for a different operation, the chance that the two digests match is 2**-64. The second
+operation would then be mistaken for a retry.
 """
 _FIRST_USE = struct.Struct(f"<QB{_DIGEST_BYTES}s")
 """The value that is stored for a reference: the id, status and operation digest of its first transaction.
@@ -71,17 +73,20 @@ class _Times(msgspec.Struct, array_like=True):
     count: int = 0
     """The operation counter, by which the age of pages is measured. Each executed operation adds one."""
     first_count: int = 0
-    """The value of `count` when `deduplicates_by_operations` began. Older pages count as having been closed then."""
+    """The value of `count` when the rule `deduplicates_by_operations` took effect.
+
+    The age of any page that existed by then is measured from this value.
+    """
     horizon: UtcNs | None = None
     closed_at: dict[int, UtcNs] = {}
-    """The time at which each page was closed, by the page's `end`."""
+    """The time at which each page was closed. The key is the page's `end`, the value of `count` at that time."""
 
 
 class DeduplicationWindow:
     """Remembers each reference and closed hold for N to 2N later operations, where N is `deduplication_window`.
 
-    Keys are grouped into pages of consecutive operations. A closed page never changes, so it is written to one
-    snapshot only, and it is dropped as a whole. Keys and values are packed, because there may be millions.
+    Keys are grouped into pages of consecutive operations. A closed page never changes, so only one snapshot has to
+    write it. A page is dropped as a whole. Keys and values are packed, because there may be millions.
     """
 
     def __init__(self) -> None:
@@ -93,13 +98,13 @@ class DeduplicationWindow:
 
     @property
     def horizon(self) -> UtcNs | None:
-        """The time by which every forgotten reference had been created and used. None if none has been forgotten."""
+        """A time after which no forgotten reference was created or used. None if no reference has been forgotten."""
         return self._times.horizon
 
     def find_reference(self, keys: Iterable[bytes], operation: Operation) -> FirstUse | None:
         """Return the first use of a reference, or None if it is not remembered.
 
-        Each of `keys` is an encoded (owner, reference) under which it may be stored.
+        `keys` has each encoded (owner, reference) under which the reference may be stored.
         """
         for key in keys:
             if found := self._shards[crc32(key) % _SHARDS].get(key):
@@ -134,7 +139,8 @@ class DeduplicationWindow:
         """Count an executed operation, and drop the pages that are more than `size` operations old.
 
         `is_busy` is whether a request is unfinished. Recent pages are then kept. Otherwise a batch that is longer than
-        the window would move the horizon past its own `created_at`, and its later operations would be rejected.
+        the window would push out its own first references. That would move the horizon past the batch's `created_at`,
+        and the rest of the batch would be rejected as too old.
         """
         times, pages = self._times, self._pages
         times.count += 1
@@ -149,8 +155,8 @@ class DeduplicationWindow:
     def count_transactions(self, count: int, size: int) -> None:
         """Drop the pages that are more than `size` transactions old, after a total of `count` transactions.
 
-        This applies only before the rule `deduplicates_by_operations`, when transactions of every kind moved the
-        window.
+        This is used only before the rule `deduplicates_by_operations`. Under those earlier rules, the window's size
+        counts transactions of every kind, including trades.
         """
         if self._close_page(count, size):
             while self._pages and self._pages[0].end <= count - size:
@@ -163,8 +169,8 @@ class DeduplicationWindow:
         Everything that is remembered now is kept for another `size` operations. The earlier rules kept no horizon. So
         if any reference may have been forgotten, the horizon is set to `now`.
 
-        `known_uses` has the ids of some transactions that used a new reference. It is empty only if no reference was
-        ever used.
+        `known_uses` helps to tell whether a reference has been forgotten. It has the ids of some of the transactions
+        that used a new reference, and is empty only if no reference was ever used.
         """
         keys = chain(*(page.keys for page in self._pages), self._open_keys)
         values = (self._shards[crc32(key) % _SHARDS][key] for key in keys)
@@ -180,15 +186,17 @@ class DeduplicationWindow:
         """
         times = self._times
         times.closed_at = {end: min(time, now) for end, time in times.closed_at.items()}
-        # Lowering the horizon this far is safe: any later `created_at` is rejected for being in the future.
+        # Lower the horizon to the latest `created_at` that is now allowed. A retry with a later `created_at` still
+        # cannot execute twice, because it is rejected as created in the future.
         if times.horizon is not None:
             times.horizon = min(times.horizon, now + MAX_CLOCK_LEAD_S * SECOND_NS)
 
     def _close_page(self, count: int, size: int) -> bool:
-        """Start a new page if the open one is full, and return whether it was."""
+        """Close the open page and start a new one, if the open page is full. Return whether it was full."""
         length = count - self._opened_after
-        # A key can be kept for up to two pages longer than `size` operations. To keep that within twice `size`, a page
-        # may span at most half of `size`.
+        # A page is full after PAGE_OPERATIONS operations, or after half of `size` if that is less. Keys are dropped by
+        # whole pages, so a key can outlive the window by up to two pages. With pages of at most half of `size`, no key
+        # is kept for more than twice `size`.
         if length < PAGE_OPERATIONS and 2 * length < size:
             return False
         if self._open_keys:
@@ -202,8 +210,9 @@ class DeduplicationWindow:
         for key in page.keys:
             shard = self._shards[crc32(key) % _SHARDS]
             if int.from_bytes(shard[key][_FIRST_USE.size :]) > horizon:
-                # Keep this reference. Its `created_at` is after the horizon, because the submitter's clock was ahead.
-                # If it were forgotten, a retry would be taken for a new operation.
+                # Move this reference to the open page instead of forgetting it. The submitter's clock was ahead, so its
+                # `created_at` is after the new horizon. A retry would thus not be rejected as too old, and would
+                # execute again if the reference were forgotten.
                 self._open_keys.append(key)
             elif len(shard.pop(key)) >= _FIRST_USE.size:
                 times.horizon = horizon
@@ -228,7 +237,7 @@ class DeduplicationWindow:
         for end in closed:
             self._pages.append(_Page(end, self._restore_page(parts.get(_PAGE_PART.format(end), b""))))
         self._open_keys = self._restore_page(open_page)
-        if _TIMES_PART in parts:  # release 1.0 did not write it
+        if _TIMES_PART in parts:  # a snapshot from release 1.0 lacks this part
             self._times = msgspec.msgpack.decode(parts[_TIMES_PART], type=_Times)
 
     def _encode_page(self, keys: list[bytes]) -> bytes:

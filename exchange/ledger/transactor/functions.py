@@ -36,11 +36,11 @@ TRADE_FEE = "trade_fee"
 _FEE_ARGUMENTS = ("cash", "quantity", "maker_bought")
 
 _BOTH_MAKERS = 2
-"""The third argument of the fee function for an auction trade."""
+"""The value of the fee function's argument `maker_bought` for an auction trade, in which both sides are makers."""
 
 
 def register_function(builder: TransactionBuilder, operation: RegisterFunction) -> None:
-    """Add the next version of a function. The effect has only the binary's digest: the binary is in the operation."""
+    """Add the next version of a function. The effect stores only a digest, because the operation has the binary."""
     name, versions = operation.name, builder.state.functions
     check_name("function", name)
     try:
@@ -57,7 +57,7 @@ def register_function(builder: TransactionBuilder, operation: RegisterFunction) 
 
 
 def remove_function(builder: TransactionBuilder, name: str) -> None:
-    """Remove a function. The removal takes the next version number, and the function's key-value state remains."""
+    """Remove a function, and raise its version number by one. The function's key-value state remains."""
     version, _ = _require_function(builder, name)
     builder.effects.append(FunctionChanged(name, version + 1, None))
 
@@ -77,17 +77,20 @@ def call_function(builder: TransactionBuilder, call: CallFunction) -> None:
 def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     """Run the fee function, if there is one, after a trade's entries.
 
-    A failure discards only the function's changes and adds an alert. Like the trade, a fee may overdraw an account.
+    If the function fails, its changes are discarded and an alert is added, but the trade is still booked. Like the
+    trade, a fee may overdraw an account.
     """
     if TRADE_FEE not in builder.ledger.registry:
         return
     maker, taker = (trade.buyer, trade.seller) if trade.buyer_is_maker else (trade.seller, trade.buyer)
-    # Rounded up, so that splitting a trade cannot reduce the amounts on which a fee is charged.
+    # Round the cash and the quantity up to minor units, so that a member cannot lower its fees by splitting a trade.
     cash = round_up(trade.exact_cash, to_exact(1, builder.scale(trade.quote)))
     quantity = round_up(trade.exact_quantity, to_exact(1, builder.scale(trade.base)))
     arguments = cash, quantity, _BOTH_MAKERS if trade.is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
-    builder.is_within_budgets = False  # a fee function's charges are outside the budgets, so may leave them uncovered
+    # The function's fees are not deducted from any budget, so they may leave an account with more budget than funds.
+    # Have the transactor check for that.
+    builder.is_within_budgets = False
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments, trade.symbol)
         builder.check_balanced()

@@ -32,17 +32,17 @@ from exchange.runtime.times import UtcNs
 
 _PART = "booked-trades"
 
-_LIMITS_PART = "rules"  # the name that release 1.0 has stored
+_LIMITS_PART = "rules"  # this part holds the limits, but keeps the name that it has in release 1.0's snapshots
 _WAITING_PART = "waiting"
 _WAIT_LIST_PART = "wait-list"
 _RECALLS_PART = "recalls"
 _POSITIONS_PART = "matcher-positions"
 _TRADE_SCHEMAS = frozenset((TradeExecuted, TradeBusted, TradeCorrected))
-"""The operations that book or amend a trade. Every transaction is tested, and a set is faster than `isinstance`."""
+"""The operations that book or amend a trade. It is a set because a lookup is faster than `isinstance`."""
 
 
 class ExpiryQueue:
-    """An index of the open `holds` by expiry time, then name. It is derived from them, so snapshots omit it."""
+    """An index of the open `holds`, by expiry time and then name. It can be rebuilt, so snapshots omit it."""
 
     def __init__(self, holds: Mapping[str, Hold]) -> None:
         self._holds = holds
@@ -52,8 +52,8 @@ class ExpiryQueue:
         """Index a hold that was just placed."""
         if hold.expires_at:
             heappush(self._heap, (hold.expires_at, hold.name))
-            # A hold that closes early stays in the heap until its expiry time, which may be years away. So rebuild the
-            # heap when more than half of it is stale.
+            # Rebuild the heap when more than half of its items are stale. A hold that is closed early is not removed
+            # from the heap, and would otherwise stay there until its expiry time, which may be years away.
             if len(self._heap) > 2 * len(self._holds):
                 self.rebuild()
 
@@ -108,8 +108,8 @@ _decode_state = msgspec.msgpack.Decoder(
 class BookedTrades:
     """The recent trades that can still be busted or corrected.
 
-    There is one window for each `trades` stream, and it holds as many trades as the matcher's window. No trade is kept
-    until `set_limit` has been called.
+    For each `trades` stream, a TradeWindow keeps the latest `remembered_trades` trades, as the matcher does. No trade
+    is kept until `set_limit` has been called.
     """
 
     def __init__(self) -> None:
@@ -119,7 +119,7 @@ class BookedTrades:
         """The amended trades, by stream and trade. The value is the corrected terms, or None after a bust."""
 
     def set_limit(self, limit: int) -> None:
-        """Set `remembered_trades`."""
+        """Set the number of trades that each window keeps, which is the limit `remembered_trades`."""
         self._limit = limit
         for window in self._windows.values():
             window.set_limit(limit)
@@ -202,7 +202,7 @@ FundsKey = tuple[str, str]
 SUBMISSIONS = OPERATIONS_PREFIX
 """The `source` of a Demand that belongs to waiting submissions.
 
-Several submissions can share one demand. Its `request` is then the number of the last of them.
+Several submissions can share one demand. The demand's `request` is the number of the last submission that shares it.
 """
 
 
@@ -237,14 +237,17 @@ class RecallProgress(msgspec.Struct, array_like=True, gc=False):
     sent: int = 0
     answered: int = 0
     silent_since: UtcNs = 0
-    """Since when the ledger has been waiting for the partition's next response.
+    """The time since which the ledger has been waiting for the partition's next response.
 
-    This is the time of the last response. If no recall was outstanding after that, it is the time of the next recall.
+    It is reset at each response, and when a recall is sent while no other is outstanding.
     """
 
 
 class QueuedSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A submission that waits in `stream_queues.py`. `recalled` lists the funds that were recalled for it."""
+    """A waiting submission, under the rules before `schedules_submissions` (see stream_queues.py).
+
+    `recalled` lists the funds that were recalled for the submission.
+    """
 
     stream_position: int
     time: UtcNs
@@ -270,7 +273,7 @@ class Ledger:
         """The waiting submissions of each stream. It is used only before the rule `schedules_submissions`."""
         self.wait_list = WaitList()
         self.recalls: dict[str, RecallProgress] = {}
-        """How far each symbol partition has come in answering recalls."""
+        """By symbol partition, the last recall that was sent to it and the last that it has answered."""
         self.matcher_positions = MatcherPositions()
 
     def set_limit(self, name: str, value: int) -> None:
@@ -284,7 +287,8 @@ class Ledger:
         """Apply the next transaction, whatever its status."""
         was_counting_transactions = not self.state.rules.deduplicates_by_operations
         self.state.apply(transaction)
-        for effect in transaction.details.effects:  # `isinstance` is several times slower when it fails
+        # Compare types directly, because `isinstance` is several times slower when there is no match.
+        for effect in transaction.details.effects:
             if type(effect) is Hold:
                 self.expiries.add(effect)
             elif type(effect) is HoldClosed:
@@ -322,7 +326,7 @@ class Ledger:
         self.limits = msgspec.msgpack.decode(parts.get(_LIMITS_PART, b""), type=LedgerLimits)
         self.demands, queued = _decode_waiting(parts.get(_WAITING_PART, b""))
         self.queued = {stream: deque(submissions) for stream, submissions in queued.items()}
-        if _WAIT_LIST_PART in parts:  # release 1.0 wrote none of these parts
+        if _WAIT_LIST_PART in parts:  # a snapshot from release 1.0 has none of these three parts
             self.wait_list.restore(parts[_WAIT_LIST_PART])
             self.recalls = msgspec.msgpack.decode(parts.get(_RECALLS_PART, b""), type=dict[str, RecallProgress])
             self.matcher_positions = msgspec.msgpack.decode(parts.get(_POSITIONS_PART, b""), type=MatcherPositions)

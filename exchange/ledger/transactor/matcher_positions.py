@@ -3,9 +3,9 @@
 In a collateralized contract, the amount that a fill takes from a budget depends on the account's position. The ledger
 must use the same position as the matcher, or their two copies of the budget would drift apart.
 
-The account's balance in the ledger is usually that position, but not when the contract moves to another partition. The
-trades of the old and the new partition can then reach the ledger in either order. And a bust in the old partition
-reaches the ledger before it reaches the new matcher.
+The matcher's position usually equals the account's balance in the ledger. The two can differ when the contract moves to
+another partition, for two reasons. The trades of the old and the new partition can reach the ledger in either order.
+And the ledger learns of a bust in the old partition before the new partition's matcher does.
 """
 
 import msgspec

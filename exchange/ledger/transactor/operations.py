@@ -71,7 +71,7 @@ _NOT_OPEN = {
 
 
 def execute_operation(builder: TransactionBuilder, operation: Operation, since: Savepoint = START) -> None:
-    """Execute an operation and check its entries. `since` is the builder's current savepoint."""
+    """Execute an operation and check its entries. `since` is the savepoint at which the operation's entries begin."""
     if isinstance(operation, Forced):
         _execute_forced(builder, operation.operation)
     elif isinstance(operation, Chain):
@@ -84,12 +84,14 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
         builder.check(since)
         if builder.state.checked:
             builder.check_not_overdrawn(since)
-        if builder.state.unconfirmed:  # checked last, so that a blocked account gets the more helpful reject above
+        # Check for unconfirmed revocations last. A blocked account can fail this check too, but should get one of the
+        # more helpful rejects above.
+        if builder.state.unconfirmed:
             builder.check_confirmed(since)
 
 
 def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -> None:
-    """Execute an operation, even if it debits a blocked account. The reversal of a deposit may also overdraw it."""
+    """Execute an operation, even if it debits a blocked account. Reversing a deposit may also overdraw the account."""
     _build_operation(builder, operation)
     if isinstance(operation, Reversal):
         _check_is_deposit(operation)
@@ -157,7 +159,7 @@ def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
         _define_contract(builder, record.instrument)
     elif record.name in _LIMIT_NAMES:
         builder.ledger.set_limit(record.name, record.value)
-    elif record.name != RULES:  # LedgerState.apply handles a change of the rules
+    elif record.name != RULES:  # a change of the rules needs nothing here, because LedgerState.apply makes it
         raise RejectedError(Status.INVALID_NAME, f"{record.name!a:.128} is not a limit of the ledger")
 
 
@@ -182,7 +184,7 @@ def _set_participant(builder: TransactionBuilder, participant: Participant) -> N
 
 
 def _convert_amounts(builder: TransactionBuilder, texts: Mapping[str, str]) -> dict[str, int]:
-    """Convert decimal text by asset to minor units, without the zeros."""
+    """Convert each asset's amount from decimal text to minor units. Leave out the amounts that are zero."""
     exact = {asset: to_exact(*parse_decimal(text)) for asset, text in texts.items()}
     return {asset: amount // to_exact(1, builder.scale(asset)) for asset, amount in exact.items() if amount}
 
@@ -346,5 +348,6 @@ def _find_hold(builder: TransactionBuilder, name: str) -> Hold | Status:
     hold = builder.state.holds.get(name)
     if hold is None:
         return builder.ledger.window.find_closed_hold(name) or Status.UNKNOWN_HOLD
-    # A hold counts as expired from its exact expiry time, although only a later clock tick releases its funds.
+    # Treat a hold as expired from its exact expiry time on. It may still be in `holds`, because only a later clock tick
+    # closes it and releases its funds.
     return Status.HOLD_EXPIRED if 0 < hold.expires_at <= builder.time else hold

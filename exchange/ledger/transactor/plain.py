@@ -30,7 +30,10 @@ def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entr
 
 
 def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amount) -> tuple[Entry, ...]:
-    """Return the debit and the credit, or () if the builder must decide. Only EXTERNAL may become negative."""
+    """Return the debit entry and the credit entry, or () if the movement is not plain.
+
+    A movement that lacks funds is not plain, unless its source is EXTERNAL, whose balance may be negative.
+    """
     try:
         payer, payee = state.accounts[source], state.accounts[target]
         source_total, source_held = payer.balances[asset]
@@ -77,7 +80,7 @@ def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[E
     if not delivery or not payment:
         return None
     entries = delivery + payment
-    if trade.buyer == trade.seller:  # a self-trade lowers no balance
+    if trade.buyer == trade.seller:  # a self-trade lowers no balance, so skip the check for overdrafts
         return entries, NO_DETAILS
     alerts: tuple[Alert, ...] = ()
     for entry in entries:

@@ -3,8 +3,8 @@
 A submission normally executes at once. It waits in two cases: if it needs funds that must be recalled from credit
 budgets, or if it depends on an earlier submission that is waiting.
 
-The recall for a submission starts as soon as the submission arrives, even if it must first wait for another. In a batch
-of payouts, all the recalls therefore run concurrently.
+The recall for a submission starts as soon as the submission arrives, even if that submission must also wait for an
+earlier one. In a batch of payouts, all the recalls therefore run concurrently.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,8 @@ MayWait = Callable[[FundsKey], bool]
 Execute = Callable[[str, int, UtcNs, bytes, MayWait], FundsKey | None]
 """Tries to execute a submission, given its stream, its stream position, the time, its payload and a MayWait.
 
-It outputs the transaction and returns None. If funds must be recalled first, it changes nothing and returns their key.
+Normally it outputs the transaction and returns None. If funds must be recalled first, it changes nothing, and returns
+the account and the asset of those funds.
 """
 
 
@@ -39,7 +40,8 @@ class Scheduler:
     def submit(self, stream: str, stream_position: int, now: UtcNs, payload: bytes) -> None:
         """Execute a submission, or make it wait."""
         wait_list = self._ledger.wait_list
-        # Retry the oldest submission, which may have timed out. This bounds the wait list even without clock ticks.
+        # First retry the oldest waiting submission, whose recall may have timed out. Clock ticks normally detect
+        # timeouts. Checking here too keeps the wait list bounded if the ticks stop.
         if wait_list.submissions:
             self._attempt(next(iter(wait_list.submissions)), now)
             self._allocator.serve(now)
@@ -77,7 +79,7 @@ class Scheduler:
         return taken
 
     def _attempt(self, number: int, now: UtcNs) -> None:
-        """Try to execute a submission that has no predecessors, and then, in order, those that it has unblocked."""
+        """Try to execute a submission that waits for no other. Then try those that this unblocks, oldest first."""
         wait_list, ready = self._ledger.wait_list, [number]
         while ready:
             waiting = wait_list.submissions[heappop(ready)]
@@ -94,7 +96,8 @@ class Scheduler:
         if waiting.lacking is not None and may_wait(waiting.lacking):
             return False
         waiting.lacking = key = self._execute(waiting.stream, waiting.stream_position, now, waiting.payload, may_wait)
-        # These funds were spare when the submission arrived, so they have not been recalled yet.
+        # If the submission lacks funds for which no recall is queued, queue one now. There was none because those funds
+        # were still spare when the submission arrived.
         if key is not None and not self._allocator.is_earmarked(key):
             waiting.recalls.append(key)
             self._allocator.earmark(key, waiting.number, now)
@@ -116,20 +119,21 @@ class Scheduler:
         return placed if hold is None else [hold.source, hold.target, *placed]
 
     def _may_lack(self, key: FundsKey, amount: int) -> bool:
-        """Return whether a submission that is about to wait may lack `amount` by the time that it executes."""
+        """Return whether the funds `key` may fall short of `amount` when a new waiting submission executes."""
         state, (account, asset) = self._ledger.state, key
         if account not in state.budgets or asset not in state.assets:
             return False
         if self._ledger.wait_list.find_first((ACCOUNT, account)):
-            return True  # the account's earlier submissions may use up the spare funds
+            return True  # other submissions are waiting on this account, and may use up its spare funds first
         total, held = state.accounts[account].balances.get(asset, (0, 0))
         return state.find_withdrawable(account, asset, int(total) - int(held) - amount) < 0
 
 
 def _find_overtaken(submission: Submission) -> Subject | None:
-    """Return the subject on which a submission goes ahead of the waiting ones, or None.
+    """Return the subject in whose queue a submission may overtake the waiting submissions, or None.
 
-    Only a freeze does so, on its account. It must stop the payments that are still waiting to leave that account.
+    Only a freeze may overtake, and only in the queue of its account. A freeze must also stop the payments that are
+    still waiting to leave the account, so it has to execute before them.
     """
     if isinstance(submission.operation, FreezeAccount) and not read_options(submission).in_order:
         return ACCOUNT, submission.operation.account

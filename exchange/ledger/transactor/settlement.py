@@ -34,7 +34,7 @@ def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
 
 
 def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
-    """Close the positions of `holders` against `@settlement`, and release their collateral.
+    """Convert the positions of `holders` to cash, and release their collateral. `@settlement` takes the other side.
 
     The holder of a short position pays, even if that overdraws its account.
     """

@@ -1,6 +1,7 @@
-"""How submissions wait for a recall before the rule `schedules_submissions`. It is needed to replay older logs.
+"""Makes submissions wait for a recall, under the rules before `schedules_submissions`.
 
-While one submission waits, all later submissions of the same stream wait too. Later rules use scheduler.py instead.
+This module is needed to replay older logs. While one submission waits, all later submissions of the same stream wait
+too. Later rules use scheduler.py instead.
 """
 
 from collections import deque
@@ -28,7 +29,8 @@ class StreamQueues:
         queued = self._ledger.queued
         if stream in queued:
             queued[stream].append(QueuedSubmission(stream_position, now, payload))
-            self._allocator.expire()  # check for timeouts, so that the queue stays bounded even without clock ticks
+            # Check for timeouts. Clock ticks normally do that, but the queue must stay bounded even if the ticks stop.
+            self._allocator.expire()
             self._allocator.serve(now)
         elif lacking := self._execute(stream, stream_position, now, payload, lambda key: True):
             queued[stream] = deque([QueuedSubmission(stream_position, now, payload, [lacking])])
@@ -38,8 +40,9 @@ class StreamQueues:
     def resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
         """Execute the queued submissions of a stream, until one needs another recall.
 
-        If the last recall succeeded, the next one gets the full timeout. If it timed out, the next timeout runs from
-        the submission's arrival, so that the queue does not wait again for each submission.
+        If the last recall was answered, the timeout of the next recall starts now. If the last recall `has_timed_out`,
+        the next timeout is measured from the submission's arrival instead. Otherwise a stopped partition would delay
+        each queued submission by another full timeout.
         """
         queue = self._ledger.queued[stream]
         while queue:
@@ -66,8 +69,9 @@ class StreamQueues:
 def _may_recall(submission: QueuedSubmission, is_late: bool, key: FundsKey) -> bool:
     """Return whether a submission may wait for a recall of the funds `key`.
 
-    The same funds are not recalled twice in a row, but may be recalled again later. A chain can need that: while it
-    waits for a second account's funds, an order can take the first account's funds back.
+    The same funds are not recalled twice in a row, but may be recalled again later. A chain that debits two accounts
+    can need that. While it waits for the second account's funds, an order can take the first account's funds back into
+    a budget.
     """
     recalled = submission.recalled
     return not is_late and recalled[-1:] != [key] and recalled.count(key) != MAX_RECALLS

@@ -59,7 +59,7 @@ def book_market_record(builder: TransactionBuilder, partition: str, record: Mark
         case BudgetReturned():
             book_return(builder, partition, record)
         case BudgetsClosed() | PositionReported():
-            pass  # Ledger.apply updates the state from the operation itself
+            pass  # these need no entries or effects, because Ledger.apply reads the operation itself
         case _:
             assert_never(record)
 
@@ -92,9 +92,10 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
         trade_id = format_trade_id(partition, trade.cause, trade.number)
         text = f"{trade_id} cannot be amended, because its entries are unknown; settle it with transfers"
         raise RejectedError(Status.UNKNOWN_TRANSACTION, text)
-    trade = replace(trade, base=booked.base, quote=booked.quote)  # the instrument may have other assets by now
-    # Reverse the trade's exact amounts, and not its entries. An entry is rounded, and can include the remainders of
-    # other trades.
+    # Use the assets in which the trade was booked. The instrument's assets may have changed since.
+    trade = replace(trade, base=booked.base, quote=booked.quote)
+    # Book the opposite of the trade's exact amounts, instead of negating its entries. The entries were rounded, and can
+    # include remainders that were carried over from other trades.
     offset = booked.negate(trade)
     _exchange_assets(builder, offset, offset.exact_quantity, offset.exact_cash)
     if isinstance(trade, TradeCorrected):
@@ -118,7 +119,7 @@ def _settle(builder: TransactionBuilder, record: SettleContract) -> None:
 
 
 def _note_late_positions(builder: TransactionBuilder, trade: TradeExecuted) -> None:
-    """If the trade's contract is already settled, mark it as having positions to convert again.
+    """If the trade is in a contract that is already settled, note that the contract has positions to convert again.
 
     A bust after the settlement reopens positions. They are converted at the same settlement price.
     """
@@ -140,7 +141,7 @@ def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, quantity
 
 
 def _find_lock(state: LedgerState, entry: Entry) -> int:
-    """Return the change of an account's collateral due to an entry in a contract, in minor units of the quote asset."""
+    """Return by how much an entry in a contract changes the account's collateral, in minor units of the quote asset."""
     position = int(entry.total)
     earlier = position - int(entry.amount)
     return state.find_collateral(entry.asset, position) - state.find_collateral(entry.asset, earlier)
@@ -151,7 +152,7 @@ def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExec
 
     Spare funds are the balance minus the budgets. A debit that a budget covers lowers both by the same amount, and so
     leaves the spare funds unchanged. Whatever a side receives only raises them. The seller's fee is not taken from a
-    budget, so the seller's proceeds must cover it.
+    budget, so the result is True only if the seller's proceeds cover that fee.
     """
     is_buyer_covered = is_seller_covered = True
     if trade.buyer in builder.state.budgets:
@@ -208,7 +209,7 @@ def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
 
 
 def _rescale_fee(fee: int, decimals: int, scale: int) -> int:
-    """Convert a fee to minor units, rounding towards zero. This is needed only if the matcher used another scale."""
+    """Convert a fee to minor units, rounding towards zero. It is needed only if `decimals` is not `scale`."""
     amount: int = abs(fee) * 10**scale // 10**decimals
     return amount if fee > 0 else -amount
 
@@ -227,7 +228,7 @@ def add_balance_alerts(builder: TransactionBuilder) -> None:
     for account, asset, shortfall in builder.find_shortfalls():
         contract = builder.state.contracts.get(asset)
         if contract is not None and (contract.settlement is not None or asset in builder.state.max_prices):
-            continue  # the position is about to be converted, or it has collateral
+            continue  # no alert for a short position in a contract that is settled or collateralized
         if _is_covered_after_conversion(builder, account, asset):
             continue
         if shortfall > (line := builder.state.find_credit_line(account, asset)):
@@ -240,8 +241,8 @@ def add_balance_alerts(builder: TransactionBuilder) -> None:
 def _is_covered_after_conversion(builder: TransactionBuilder, account: str, asset: str) -> bool:
     """Return whether an overdraft is only temporary, and so needs no alert.
 
-    A bust in a settled contract can reopen a short position, which locks collateral again. The balance may then be
-    beyond its line until the position is converted, which releases the collateral.
+    A bust in a settled contract can reopen a short position, which locks collateral again. That can take the account
+    beyond its credit line, but only until the conversion of the position releases the collateral.
     """
     state, contract = builder.state, builder.entries[0].asset
     if contract not in state.max_prices or state.contracts[contract].settlement is None or account not in state.checked:

@@ -139,11 +139,12 @@ class Transactor:
     ) -> Outputs:
         """Reject a record without executing it.
 
-        Like any reject, this takes a transaction id and uses up the reference, so a retry cannot crash the transactor
-        again. A quarantined clock tick is just skipped, and the next tick expires its holds.
+        Like any reject, this takes a transaction id and uses up the reference. A retry is thus answered as a duplicate,
+        and cannot crash the transactor again. A quarantined clock tick is just skipped, and the next tick releases the
+        holds that have expired.
 
-        All waiting submissions are rejected too. One of them may be the real cause of the crash, if the quarantined
-        record only ended its wait.
+        All waiting submissions are rejected too. The quarantined record may only have woken one of them, and that
+        submission may be the real cause of the crash.
         """
         self._outputs, self._position = [], position
         for source, queued in self._stream_queues.take_all():
@@ -182,7 +183,7 @@ class Transactor:
         may_wait: MayWait,
         is_quarantined: bool = False,
     ) -> FundsKey | None:
-        """Execute a submission and output its transaction. See `Execute` for the result if it must wait for funds."""
+        """Execute a submission and output its transaction. If it must wait for funds, only return their key."""
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
             self._reject_unread(stream, stream_position, now, _MALFORMED)
@@ -285,7 +286,7 @@ class Transactor:
             return
         if (
             type(record) is TradeExecuted
-            # the first test is faster
+            # The second test, of the registry, would suffice. The first is a faster way to rule out a fee function.
             and (TRADE_FEE not in ledger.state.functions or TRADE_FEE not in ledger.registry)
             and (plain := build_plain_trade(ledger.state, record))
         ):
@@ -319,7 +320,8 @@ class Transactor:
             self._convert_positions(now)
             if type(record) is SettleContract:
                 self._revoke_owed_cash(now)
-        elif type(record) is not TradeExecuted and isinstance(record, BudgetReport):  # the first test is faster
+        # Rule out a trade first. It is the usual case, and comparing the type is faster than `isinstance`.
+        elif type(record) is not TradeExecuted and isinstance(record, BudgetReport):
             self._allocator.on_report(partition, record, now)
             self._allocator.serve(now)
 
@@ -352,7 +354,7 @@ class Transactor:
         if stream == venue_time.STREAM:
             self.ledger.expiries.rebuild()
             self.ledger.window.accept_clock(now)
-        elif isinstance(record, ParticipantSet):  # a credit line may be lower
+        elif isinstance(record, ParticipantSet):  # the new settings may have lowered a credit line
             self._review_budgets(record.participant.name, now)
         elif isinstance(record, reference_data.LimitSet) and record.name == RULES:
             self._block_new_debtors(now)
@@ -377,13 +379,16 @@ class Transactor:
                 return
 
     def _block_new_debtors(self, now: UtcNs) -> None:
-        """Block the accounts that the last transaction has made overdrawn, even before positions are converted."""
+        """Block the accounts that the last transaction has made overdrawn.
+
+        A settlement can overdraw an account without any entry, because unconverted positions already count as cash.
+        """
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)
 
     def _revoke_owed_cash(self, now: UtcNs) -> None:
-        """Revoke the budgeted cash that accounts will need to pay for their unconverted settled positions."""
+        """Revoke from budgets the cash that accounts still owe for their positions in settled contracts."""
         state = self.ledger.state
         if not state.rules.counts_unconverted_positions:
             return
@@ -393,9 +398,9 @@ class Transactor:
     def _follow_debits(self, transaction: Transaction, is_within_budgets: bool = False) -> None:
         """Block accounts and revoke budgets as necessary, after a transaction that may have taken budgeted funds.
 
-        An ordinary submission cannot take such funds, but a trade, a settlement or a forced operation can. The search
-        for uncovered budgets is skipped if the trade `is_within_budgets`: all budgets were covered before the trade,
-        and such a trade keeps them covered.
+        An ordinary submission cannot take such funds, but a trade, a settlement or a forced operation can.
+        `is_within_budgets` marks a trade that both sides have paid from their budgets. Such a trade cannot leave an
+        account with more budget than funds, so the search for budgets to revoke is skipped.
         """
         state, entries = self.ledger.state, transaction.entries
         if state.overdrawn:
@@ -439,7 +444,7 @@ class Transactor:
         outcome: _Outcome,
     ) -> None:
         """Apply and output a transaction that has no submitter."""
-        builder.check_balanced()  # only a defect can fail this, and then the replica must stop
+        builder.check_balanced()  # only a bug can make this raise, and the exception must then stop the replica
         status, details = outcome
         transaction_id, reference, submitter = next_transaction_id(self.ledger.state.last_id, operation), "", ""
         transaction = Transaction(
@@ -477,7 +482,8 @@ def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> 
 def _list_reference_keys(submission: Submission, is_shared: bool) -> tuple[bytes, ...]:
     """Return the keys of a submission's reference in the window.
 
-    A token that shares its references also has its own, so that its retries stay safe when it starts or stops sharing.
+    If a token uses the shared set of references, the reference gets two keys: one in the shared set, and one in the
+    token's own set. A retry is then still recognized after the token has started or stopped sharing.
     """
     submitter, reference = submission.submitter, submission.reference
     if not reference:
@@ -497,7 +503,11 @@ def _run_operation(builder: TransactionBuilder, operation: Operation, is_quarant
 
 
 def _check_age(created_at: UtcNs, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
-    """Return the reject for an operation whose reference is not remembered, unless it is certainly new."""
+    """Return a reject if `created_at` is too old or too far in the future, or else None.
+
+    The operation's reference is not in the window. If `created_at` is not after the horizon, the operation may
+    therefore be a retry whose reference has been forgotten.
+    """
     if horizon is not None and created_at <= horizon:
         text = (
             "the ledger has forgotten the references from the time of created_at, so it may have executed this already;"

@@ -13,7 +13,7 @@ from exchange.runtime.times import UtcNs
 _MAX_PARTIES = 16
 """The maximum number of accounts that `WaitList.parties` keeps for one hold name.
 
-A hold has two accounts. A name has more only if several waiting submissions try to place a hold under that name.
+One hold has only two accounts. More are listed only if several waiting submissions try to place a hold under that name.
 """
 
 
@@ -31,11 +31,11 @@ class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
     lacking: tuple[str, str] | None = None
     """The (account, asset) in which the submission lacked funds when it was last tried."""
     predecessors: int = 0
-    """The number of queues in which this submission waits behind an earlier one. It has one queue for each subject."""
+    """The number of queues in which this submission is behind an earlier one. It joins one queue for each subject."""
     overtakes: Subject | None = None
-    """The subject in whose queue this submission does not wait for earlier ones. Later ones still wait for it.
+    """The subject in whose queue this submission may overtake earlier ones. It is set only for a freeze.
 
-    Only a freeze has such a subject: its account.
+    The subject is the account to freeze. Later submissions on that account still wait for the freeze.
     """
 
 
@@ -66,7 +66,7 @@ class WaitList:
         return sum(subject in self._queues and subject != overtakes for subject in subjects)
 
     def add(self, submission: WaitingSubmission, placed: Iterable[PlaceHold] = ()) -> None:
-        """Add the latest submission, which places the given holds."""
+        """Add a submission at the end of the list. `placed` has the holds that it will place."""
         self.submissions[submission.number] = submission
         self.next_number = submission.number + 1
         submission.predecessors = self.count_predecessors(submission.subjects, submission.overtakes)
@@ -98,7 +98,7 @@ class WaitList:
         return encode((self.next_number, list(self.submissions.values()), self.parties))
 
     def restore(self, content: bytes) -> None:
-        """Restore a new wait list. Raises ValueError if the content has another format."""
+        """Restore an empty wait list from a snapshot part. Raises ValueError if the content has another format."""
         next_number, submissions, self.parties = _decode(content)
         for submission in submissions:
             self.add(submission)

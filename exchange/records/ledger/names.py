@@ -11,10 +11,10 @@ EXTERNAL = "@external"
 """The other side of every deposit and withdrawal. Its balance is minus the net amount deposited."""
 
 FEES = "@fees"
-"""Receives trade fees."""
+"""The account that receives trade fees."""
 
 ROUNDING = "@rounding"
-"""Takes the difference between what one side of a trade pays and the other receives, after rounding."""
+"""The account that balances a trade if, after rounding, one side pays more or less than the other receives."""
 
 SETTLEMENT = "@settlement"
 """The account that takes the other side when a settled contract's positions are converted to cash.
@@ -36,12 +36,15 @@ NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
 """The pattern of a name that a submitter may create. It does not apply to the names of participants and symbols."""
 
 ASSET_PATTERN = f"{NAME_PATTERN}|{SYMBOL_PATTERN}"
-"""The pattern of an asset that a submitter may define. It allows symbols too, for the assets of future instruments."""
+"""The pattern of an asset that a submitter may define.
+
+It also allows any symbol, so that an instrument's asset can be defined before the instrument is listed.
+"""
 
 UNIX_USERS = "user:"
 """The prefix of the name of a submitter that is a Unix user, as in `user:ana`.
 
-All Unix users share one set of references, and the deduplication window stores that set under this prefix.
+All Unix users share one set of references. The deduplication window uses this prefix as the name of that set.
 """
 
 OPERATIONS_PREFIX = "operations/"

@@ -36,7 +36,7 @@ class RegisterFunction(Payload, frozen=True, tag=Kind.REGISTER_FUNCTION.value):
 
 
 class RemoveFunction(Payload, frozen=True, tag=Kind.REMOVE_FUNCTION.value):
-    """Removes a function. The removal takes the next version number."""
+    """Removes a function. The removal counts as a version, so it raises the function's version number by one."""
 
     name: Text
 
@@ -147,7 +147,7 @@ class Reversal(Payload, frozen=True, tag=Kind.REVERSAL.value):
 
     `transaction` is the id of the original, and `legs` are its entries. The transactor keeps no history, so the ledger
     service reads the original from the log and fills in `legs` (see `Transaction.reversal`). `legs` is empty if the
-    original cannot be reversed. Deduplication compares only the id, and ignores `legs`.
+    original cannot be reversed. To recognize a retry, deduplication compares only `transaction`, and ignores `legs`.
     """
 
     transaction: Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -205,11 +205,11 @@ class SubmissionOptions(Options, frozen=True):
     - `created_at`: when the submitter first sent the operation, in nanoseconds UTC. If the ledger has forgotten
       references from that time, it cannot recognize a retry, and rejects the operation. Deduplication does not compare
       this time.
-    - `shared`: the reference is also entered in the shared set of references, which the Unix users and some tokens use.
+    - `shared`: store the reference not only in the token's own set, but also in the set that all Unix users share.
     - `has_more`: more operations of the same request follow. The ledger then keeps its recent references a little
       longer, so that those operations are not rejected as too old.
-    - `in_order`: a freeze waits for the earlier operations on its account instead of overtaking them. This is set if
-      one of those operations is in the same request as the freeze.
+    - `in_order`: only for a freeze, which normally overtakes the waiting operations on its account. With this option,
+      the freeze waits its turn. The ledger service sets it if the same request has an earlier operation on the account.
     """
 
     created_at: Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)] | None = None
@@ -235,8 +235,8 @@ def read_options(submission: Submission) -> SubmissionOptions:
 LedgerRefdata = DefineAsset | LimitSet | ParticipantSet | InstrumentSet
 """A record of the clearing partition's `refdata` stream.
 
-An InstrumentSet is there only for a cash-settled instrument. A LimitSet names a field of LedgerLimits,
-`remembered_trades` or `rules`.
+The stream has an InstrumentSet only for the instruments that are cash-settled. A LimitSet names a field of
+LedgerLimits, `remembered_trades` or `rules`.
 """
 
 decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission | SubmissionWithOptions).decode

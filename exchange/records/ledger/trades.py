@@ -13,7 +13,7 @@ from exchange.runtime.times import UtcNs
 
 
 class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
-    """Defines an instrument's assets, unless they exist. The base asset gets the scale `quantity_decimals`."""
+    """Defines an instrument's assets, unless they exist. A new base asset gets `quantity_decimals` as its scale."""
 
     symbol: Text
     base: Text
@@ -22,7 +22,7 @@ class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):
 
 
 class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
-    """The participant `buyer` bought from `seller`. The ledger creates any accounts and assets that are missing.
+    """A trade between the participants `buyer` and `seller`. The ledger creates any missing accounts and assets.
 
     - `cause`, `number` and `transact_time` are those of the Trade on the tape.
     - The quantity is `quantity / 10**quantity_decimals` of the asset `base`.
@@ -69,7 +69,7 @@ class TradeBusted(TradeExecuted, frozen=True, tag=Kind.TRADE_BUSTED.value):
 
 
 class TradeCorrected(TradeExecuted, frozen=True, tag=Kind.TRADE_CORRECTED.value):
-    """Reverses the entries and fees of the trade with this `cause` and `number`, and books it with these terms."""
+    """Reverses the entries and fees of the trade with this `cause` and `number`, and books the corrected trade."""
 
 
 class TradeNotCleared(Payload, frozen=True, tag=Kind.TRADE_NOT_CLEARED.value):

@@ -41,7 +41,8 @@ from exchange.runtime.times import UtcNs
 OWN_SOURCE = "transactor"
 """The `source` of a transaction that has no input record, because it adjusts budgets or converts positions.
 
-Its `source_position` is the partition position of the record that the transactor was processing at the time.
+Such a transaction's `source_position` is the partition position of the record that the transactor was processing at the
+time.
 """
 
 ENTRIES_BEFORE_FEES = 4
@@ -62,7 +63,7 @@ class Status(IntEnum):
     MALFORMED = 1
     """The input record cannot be decoded, or does not belong in its stream."""
     DUPLICATE = 2
-    """The reference was used for the same operation. The first outcome stands."""
+    """This is a retry: the reference has already been used for the same operation. The first outcome stands."""
     REFERENCE_CONFLICT = 3
     """The reference was used for a different operation."""
     TOO_OLD = 5
@@ -99,7 +100,10 @@ class Status(IntEnum):
 
     UNKNOWN_TRANSACTION = 30
     NOT_REVERSIBLE = 31
-    """The original moved nothing or is a trade. Also used if a reversal is forced and the original is not a deposit."""
+    """The transaction to reverse moved no funds, or is a trade.
+
+    A forced reversal also gets this status if the transaction is not a deposit.
+    """
     TOO_OLD_TO_REVERSE = 32
     """The ledger no longer remembers whether the transaction was reversed."""
     ALREADY_REVERSED = 33
@@ -112,7 +116,7 @@ class Status(IntEnum):
     """The function returned a non-zero status."""
 
     ACCOUNT_FROZEN = 49
-    """The operation would debit a frozen account, transfer funds to it, or place a hold from it or for it."""
+    """The operation would debit a frozen account, transfer funds to it, or make it the source or target of a hold."""
     LIMIT_EXCEEDED = 50
     """A table of the ledger is full, or the transaction is too large. The size is checked after all other rules."""
     UNBALANCED = 51
@@ -157,7 +161,7 @@ class ValueSet(Payload, frozen=True, tag=Kind.VALUE_SET.value):
 
 
 class FunctionRun(NamedTuple):
-    """A binary that ran in a transaction. `code` is the status that it returned, or 0 if it did not return."""
+    """A function that ran in a transaction. `code` is the status that it returned, or 0 if it was aborted."""
 
     name: str
     version: int
@@ -168,8 +172,8 @@ class FunctionRun(NamedTuple):
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """A change of one balance. `amount` is added to the total, and is 0 if only the amount held changes.
 
-    `total` and `held` are the resulting balance. `held` includes any collateral. `previous` is the id of the account's
-    previous transaction with an entry in any asset, or 0 if there is none.
+    `total` and `held` are the resulting balance. `held` includes any collateral. `previous` is the id of the last
+    earlier transaction that has an entry for this account, in any asset. It is 0 if there is none.
     """
 
     account: str
@@ -263,7 +267,7 @@ class Details(Options, frozen=True):
     """The optional parts of a transaction. A successful transfer has none.
 
     - `effects`: applied in order, before the entries.
-    - `functions`: the binaries that ran, even if the transaction was rejected.
+    - `functions`: the WebAssembly functions that ran, even if the transaction was rejected.
     - `previous_alert`: the id of the previous transaction with alerts, or 0. It is set only if this one has alerts.
     - `text`: explains a reject.
     - `failed_index`: the rejected operation of a chain, counted from 0.
@@ -307,9 +311,9 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     - `time` is the sequencing time of the input record, in nanoseconds UTC.
     - `source` and `source_position` are the stream and the stream position of the input record.
     - `operation` is None if the input record was not decoded.
-    - `previous_use` links the transactions for a lookup by reference (decision 54). It is set only if this transaction
-      is the first use of its reference. It is the id of the previous such transaction whose reference is in the same
-      hash bucket, or 0.
+    - `previous_use` lets a query find a transaction by its reference (decision 54). References are hashed to buckets,
+      and the transactions of each bucket form a linked list. This field is the id of the previous transaction in the
+      list, or 0. It is None unless this transaction is the first to use its reference.
 
     A trade's first four entries are the buyer's base, the seller's base, the buyer's quote and the seller's quote. If
     those do not sum to zero, entries of `@rounding` follow. Any further entries are fees. A bust has the same order. A
@@ -349,7 +353,8 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
     def reversal(self) -> Reversal:
         """Return the operation that reverses this transaction.
 
-        A trade or a conversion of positions cannot be reversed, so the result then has no legs. A trade needs a bust.
+        For a trade or a conversion of positions, the result has no legs, and the transactor will reject it. The way to
+        undo a trade is a bust.
         """
         entries = () if isinstance(self.operation, TradeExecuted | ConvertPositions) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))

@@ -39,11 +39,11 @@ class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
     """A durable cut with its snapshot: the decoder had read `partition` up to `input_end`, and had written `outputs`.
 
-    The snapshot is in the replica's stream of the state partition. Its parts start at `first_part_position`. They are
-    followed by a table of contents, which starts at `contents_position` and is `contents_pieces` records long.
+    The snapshot is in the replica's stream of the state partition. The snapshot's parts start at `first_part_position`.
+    They are followed by a table of contents, which starts at `contents_position` and is `contents_pieces` records long.
 
     `digest` is the SHA-256 of the parts' names and digests, so equal states have equal digests. From release 1.3 on,
-    `outputs` may list only the first 16 output streams. The ends of the others are then in the snapshot.
+    `outputs` may list only the first 16 output streams. The ends of the other output streams are then in the snapshot.
     """
 
     decoder: str

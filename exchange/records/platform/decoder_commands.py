@@ -14,7 +14,7 @@ STREAM = "operator"
 
 
 class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.value):
-    """Marks a poison record at `position` of `partition`. Decoders of kind `decoder` reject it unprocessed."""
+    """Tells the decoders of kind `decoder` to reject the poison record at `position` of `partition` unprocessed."""
 
     decoder: str
     partition: str
@@ -24,7 +24,7 @@ class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.va
 
 
 class DecoderActivated(Payload, frozen=True, tag=Kind.DECODER_ACTIVATED.value):
-    """From input `position` of `partition` on, `version` writes the output of decoders of kind `decoder`."""
+    """Selects the `version` of `decoder` that writes the output, from input `position` of `partition` on."""
 
     decoder: str
     partition: str
@@ -60,4 +60,4 @@ PairDecision = PositionQuarantined | DecoderActivated | DecoderSuspended
 """A decision about the replicas of one decoder."""
 Decision = PairDecision | FirstReleaseRetired
 decode_decision: Callable[[bytes], Decision] = msgspec.msgpack.Decoder(Decision).decode
-"""Decode a command. Raises one of DECODE_ERRORS for an unknown kind, because ignoring a command would be unsafe."""
+"""Decode a command. Raises one of DECODE_ERRORS for an unknown kind, because it is unsafe to ignore a command."""

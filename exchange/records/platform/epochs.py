@@ -50,7 +50,7 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
 class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
     """Tells the readers of a symbol, user or clearing partition that records were lost (decision 85).
 
-    The records below position `first` survived. They reach up to the sequencing time `intact_until`, which is 0 if
+    The records below position `first` survived. `intact_until` is the sequencing time up to which they reach, or 0 if
     nothing survived. Any ID that the lost records may have used is below `next_id`.
     """
 
@@ -70,7 +70,8 @@ _decode_loss_record = msgspec.msgpack.Decoder(RecordsLost | LossAccepted).decode
 def list_loss_records(partition: str, lost: RecordsLost) -> list[Payload]:
     """Return the records to append to a partition's LOSS_STREAM after a loss.
 
-    A user partition also gets a LossAccepted. See `select_cursor_losses` for the reason.
+    A user partition also gets a LossAccepted, which marks the loss as one that invalidates API cursors (see
+    `select_cursor_losses`).
     """
     return [lost, LossAccepted(lost.who, lost.why)] if PartitionKind.USER.select([partition]) else [lost]
 
@@ -78,9 +79,12 @@ def list_loss_records(partition: str, lost: RecordsLost) -> list[Payload]:
 def select_cursor_losses(payloads: Iterable[bytes]) -> list[RecordsLost]:
     """Return the losses in a user partition's LOSS_STREAM that invalidate earlier API cursors, oldest first.
 
-    A cursor names the latest loss, and is rejected if there has been a later one. But the cursors of release 1.2 name
-    no loss. In a venue that was restored under release 1.2, they would all be rejected after an upgrade. So a
-    RecordsLost counts only if a LossAccepted follows it, which release 1.2 did not write (decision 85).
+    An API cursor contains the latest loss at the time when the cursor was issued. If another loss has happened since,
+    the cursor is rejected.
+
+    The cursors of release 1.2 contain no loss. If a loss from that release counted, an upgrade would invalidate even
+    the cursors that were issued after that loss. To tell such losses apart, later releases write a LossAccepted after
+    each RecordsLost. Only a RecordsLost with this marker counts (decision 85).
     """
     pairs = pairwise(map(_decode_loss_record, payloads))
     return [lost for lost, following in pairs if isinstance(lost, RecordsLost) and isinstance(following, LossAccepted)]

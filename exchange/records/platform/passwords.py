@@ -17,8 +17,8 @@ STREAMS = "passwords/"
 class PasswordSet(Payload, frozen=True, tag=Kind.PASSWORD_SET.value):
     """Changes a FIX session's password. `password_hash` is an argon2 hash.
 
-    `replaces` is a fingerprint of the password that the operator had set. If the operator sets another password with a
-    SessionSet, the fingerprint does not match, and this record is ignored.
+    `replaces` is a fingerprint of the operator's password for the session, which this record overrides. If the operator
+    later sets a different password with a SessionSet, the fingerprint stops matching, and this record is ignored.
     """
 
     session: str

@@ -15,9 +15,10 @@ from exchange.records.kinds import Kind
 from exchange.runtime.times import UtcNs
 
 STATE_EVERY = 256
-"""A journal has a SessionState at every stream position that is a multiple of this number.
+"""The interval, in records, between a journal's periodic SessionStates.
 
-A reader can therefore find the record for any MsgSeqNum in a few reads.
+There is one at every stream position that is a multiple of this number. A reader can therefore find the record for any
+MsgSeqNum in a few reads.
 """
 
 
@@ -31,11 +32,11 @@ class StateChangeReason(IntEnum):
     RESUMED = 3
     """The session partition started a new epoch, and the gateway republished the lost records."""
     YIELDED = 4
-    """The gateway released the session. If this is the last record, no later message was sent."""
+    """The gateway released the session. If the journal ends with this record, it lists every message that was sent."""
     UPDATED = 5
     """A periodic or routine update, with no change of owner and no reset."""
     JUMPED = 6
-    """The previous owner's last records may be lost, so the new owner skipped all MsgSeqNums that they could cover."""
+    """The end of the journal may be lost, so the new owner skipped every MsgSeqNum that the old one may have used."""
 
 
 class JournalRange(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -60,15 +61,17 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     - `poss_resend_below_cause`: a position for each symbol partition. Reports whose cause is below it carry
       PossResend(97)=Y too.
     - `requeued_range`: the journal records whose stored messages must be sent again under new sequence numbers.
-    - `applied_resets`: for each cause of sequence resets, one more than the number of the last reset that was applied.
-      See `Resets` in gateway/sessions/journal.py for the causes and their numbers.
+    - `applied_resets`: the sequence resets that have been applied. Each cause of resets, such as the schedule, numbers
+      its own resets. The value for a cause is its last applied number plus one. See `Resets` in
+      gateway/sessions/journal.py.
     - `announced_resets`: the resets for which the member has been logged out. The next owner applies them even if they
       are not yet due by its own clock.
-    - `old_logons_from`: normally 0. It is set from a reset by the venue until the member uses the new numbers. A Logon
-      with at least this MsgSeqNum still uses the old numbers, and is answered with ResetSeqNumFlag(141)=Y.
+    - `old_logons_from`: normally 0. After the venue has reset the sequence numbers, it is nonzero until the member uses
+      the new ones. A Logon whose MsgSeqNum is at least this value still uses the old numbers, and is answered with
+      ResetSeqNumFlag(141)=Y.
     - `begin_string`, `dialect`, `time_decimals`: the wire format of subsequent messages.
-    - `participant`: the participant that had the session when this record was written. If the CompID is given to
-      another participant, that participant must not see the earlier messages.
+    - `participant`: the participant that had the session when this record was written. It is stored because the CompID
+      may be given to another participant, who must not see the earlier messages.
     - `application`: the session's purpose, such as order entry.
     - `application_state`: opaque bytes that belong to that application. Empty for a new session.
     """
@@ -106,8 +109,9 @@ class AdministrativeRun(msgspec.Struct, array_like=True, frozen=True, gc=False, 
 class ReportRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=1):
     """Reports that were sent from the user stream `stream`, one for each of its `positions`.
 
-    Their text is not stored: a resend renders them again from that stream. `replayed` means that a drop-copy client had
-    requested them as a replay. Such reports do not move the read positions, and are never requeued.
+    Their text is not stored: a resend renders them again from that stream. `replayed` means that the reports were sent
+    because a drop-copy client asked for a replay. Replayed reports do not move the session's read positions, and are
+    never requeued.
     """
 
     stream: str
@@ -136,7 +140,7 @@ Run = AdministrativeRun | ReportRun | StoredRun
 class MessagesSent(Payload, frozen=True, tag=Kind.MESSAGES_SENT.value):
     """Consecutive outbound messages from MsgSeqNum `first_seq_num`, sent at `sending_time`.
 
-    See SessionState for `settled_inbound_seq_num`.
+    All inbound messages up to the MsgSeqNum `settled_inbound_seq_num` are durable in their partitions.
     """
 
     first_seq_num: int

@@ -13,7 +13,10 @@ from exchange.records.kinds import Kind
 from exchange.runtime.times import DAY_NS, UtcNs
 
 STREAM = "_time"
-"""The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""
+"""The stream of ClockAccepted in every partition. Retention never removes it.
+
+No CompID starts with an underscore, so the name cannot clash with that of a session journal.
+"""
 
 MAX_CLOCK_STEP_DAYS = 7
 """The longest forward step of the system clock that venue time follows without a ClockAccepted."""
@@ -21,9 +24,10 @@ MAX_CLOCK_STEP_NS = MAX_CLOCK_STEP_DAYS * DAY_NS
 
 
 class ClockAccepted(Payload, frozen=True, tag=Kind.CLOCK_ACCEPTED.value):
-    """Declares the system clock correct. The record gets the system clock's time, however far that is from venue time.
+    """Declares the system clock correct, and sets venue time to it.
 
-    This is the only record at which sequencing time can decrease. `previous_time` is venue time just before it.
+    The record's sequencing time is the system clock's time, however far that is from venue time. This is the only
+    record at which sequencing time can decrease. `previous_time` is venue time just before it.
     """
 
     previous_time: UtcNs

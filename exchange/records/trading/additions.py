@@ -20,7 +20,7 @@ from exchange.records.trading.rules import FIRST_RULES, LATEST_RULES, Rules
 class Since:
     """Annotates a key with the earliest rules under which it may be used.
 
-    If the key itself is old and only some of its values are new, `only` returns True for the new values.
+    If the key is old and only some of its values are new, set `only` to a function that returns True for those values.
     """
 
     rules: Rules
@@ -34,7 +34,7 @@ def list_gates(key: Key) -> list[Since]:
 
 def find_required_rules(key: Key, value: object) -> Rules:
     """Return the earliest rules under which a key may have this value."""
-    if value == key.default:  # records omit default values, so every release can read them
+    if value == key.default:  # a key with its default value is left out of the record, so any release can read it
         return FIRST_RULES
     needed = (gate.rules for gate in list_gates(key) if gate.only is None or gate.only(value))
     return max(needed, default=FIRST_RULES)

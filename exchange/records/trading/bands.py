@@ -1,7 +1,8 @@
 """An instrument's price band and the end time of its auction, as the tape and market data state them (decision 277).
 
-The ordinary band moves with every trade. To avoid a record for each move, a Band states how the band follows trades.
-The matcher and the readers of its records then compute the new limits with the same function.
+The ordinary band moves with every trade. To avoid a record for each move, a Band contains the width that the band keeps
+around the last trade price. The matcher and the readers of its records each compute the new limits from that width,
+with the same function.
 """
 
 from enum import IntEnum

@@ -22,7 +22,7 @@ It is also the tick interval of a partition whose reference data does not set on
 """
 BASE_TICKS_PER_SECOND = 1000 // BASE_TICK_MS
 TICK_INTERVALS_MS = (100, 200, 500, 1000)
-"""The allowed tick intervals. Each divides a second, so the end of a day or of a grace period falls on a tick."""
+"""The allowed tick intervals. Each divides a second evenly, so a day or a grace period always ends on a tick."""
 
 HEARTBEAT_STREAM = "heartbeat"
 

@@ -29,7 +29,7 @@ class CreditRecord(Payload, frozen=True):
 
 
 class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value):
-    """The matcher asks the ledger to raise a budget by `amount`. None asks for all the account's free funds.
+    """The matcher asks the ledger to raise a budget by `amount` or, if that is None, by all the account's free funds.
 
     `request` identifies the request. It is the position of the record that needed the funds, such as an order.
     """
@@ -39,10 +39,10 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 
 
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
-    """The matcher returns `amount` of a budget to the ledger. `reserved` is what its open orders still need.
+    """The matcher returns `amount` of a budget to the ledger. `reserved` is what open orders still need.
 
-    `recall` identifies the RecallBudget that this record answers. It is 0 if the record is unsolicited: after a
-    close-out, or to report a change of `reserved`. `amount` may be 0.
+    `recall` identifies the RecallBudget that this record answers. It is 0 if there was no recall: the matcher also
+    sends this record after a close-out, and to report a change of `reserved`. `amount` may be 0.
     """
 
     amount: WideAmount
@@ -57,10 +57,10 @@ class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
 
 
 class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.value):
-    """The matcher tells the ledger which position it assumes for an account in the contract `asset`.
+    """The matcher reports an account's net position in the contract `asset`, as the matcher has counted it.
 
-    `position` is an exact amount. The matcher reports it after the contract has moved from another partition, and after
-    a reset of the budgets. At other times, the ledger can derive the position from the trades.
+    `position` is an exact amount. The matcher sends this record after the contract has moved from another partition,
+    and after a reset of the budgets. At other times, the ledger can derive the position from the trades.
     """
 
     position: WideAmount
@@ -103,8 +103,8 @@ class RecallBudget(CreditRecord, frozen=True, tag=Kind.RECALL_BUDGET.value):
 class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
     """An effect: the matcher of `partition` must cancel the orders of an account that is overdrawn or frozen.
 
-    `request` is the position of the account's latest BudgetRequested in that partition. The matcher rejects the orders
-    and replaces that were parked up to that position, with the text `detail`. The account is left without a budget, so
+    `request` is the position of the account's latest BudgetRequested in that partition. Any order or cancel/replace
+    that was parked up to that position is rejected, with the text `detail`. The account is left without a budget, so
     the matcher asks the ledger again for each later order.
     """
 
@@ -148,7 +148,7 @@ class ParticipantChanged(Payload, frozen=True, tag=Kind.PARTICIPANT_CHANGED.valu
 
 
 class PositionConverted(CreditRecord, frozen=True, tag=Kind.POSITION_CONVERTED.value):
-    """An effect: the ledger has closed the account's `position` in the contract `asset`, and booked `payment`.
+    """An effect: the ledger has converted the account's `position` in the settled contract `asset` to a `payment`.
 
     The matcher of `partition` passes this on to the participant. The numbers are decimal text. `position` and `payment`
     are negative for a short position. `price` and `payment` are in the asset `quote`.

@@ -44,8 +44,8 @@ DISPLAY_NAME_CHARACTERS = 40
 MAX_SETTLEMENT_DELAY_S = 30 * DAY_S
 """The longest time from the announcement of a result to its payment."""
 
-# Records omit default values, so these defaults must be constants. If a default partition depended on the rest of the
-# config, adding a partition could move existing entities.
+# These defaults must be constants, because a record omits any key that has its default value. If the default partition
+# depended on the config, adding a partition could change it, and so move the entities of existing records.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
 DEFAULT_QUOTE_ASSET = "USD"
@@ -139,7 +139,7 @@ _MOMENT_TEXT = 'an RFC 3339 time with its offset from UTC, such as "2027-03-01T1
 _Moment = Annotated[str, matching(_MOMENT.pattern, _MOMENT_TEXT), ACCEPTS_DATE_TIME]
 _SymbolPartition = Annotated[str, matching(_NAME, "the name of a symbol partition")]
 _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9 _ . - in quotes")]
-"""A CompID. Only the session of a member token has the `@` and the part after it (see `name_token_session`)."""
+"""A CompID. Only the session of a member token has the form `TOKEN@MONITOR` (see `name_token_session`)."""
 _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
 _Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seconds, 0 to {MAX_SETTLEMENT_DELAY_S}")]
@@ -231,7 +231,7 @@ class Instrument(Table, frozen=True, kw_only=True):
             yield not_allowed("closes_at", self.closes_at, _MOMENT_TEXT)
 
     def check_quantity(self, key: str, quantity: str, max_lots: int) -> Iterator[Problem]:
-        """Yield a problem at `key` unless `quantity` is 1 to `max_lots` whole lots."""
+        """Yield a problem for the key `key`, unless `quantity` is 1 to `max_lots` whole lots."""
         mantissa, decimals = parse_decimal(self.lot)
         if mantissa and not 1 <= self.count_lots(quantity) <= max_lots:
             lot, largest = (_format_quantity(lots * mantissa, decimals) for lots in (1, max_lots))
@@ -302,7 +302,7 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     @property
     def base_asset(self) -> str:
-        """The asset that the seller delivers. The default is the symbol, or the first half of a pair."""
+        """The asset that the seller delivers. The default is the symbol, or BTC for a pair such as BTC/USD."""
         if self.cash_settled:
             return self.symbol
         return self.base or (pair["base"] if (pair := _PAIR.fullmatch(self.symbol)) else self.symbol)
@@ -343,7 +343,7 @@ class Asset(Table, frozen=True, kw_only=True):
 
 
 SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"]
-"""The names of the members of SelfTradeMode, in lower case."""
+"""A mode of self-trade prevention as the operator writes it: the name of a SelfTradeMode, in lower case."""
 
 
 class ParticipantLimits(NamedTuple):
@@ -409,7 +409,7 @@ _KEYS_BY_PURPOSE = {
     ),
     "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s", "occasional_reader"),
 }
-"""The keys of a session that apply to only one purpose, by purpose."""
+"""For each purpose, the keys that only a session with that purpose may set."""
 
 
 class Session(Table, frozen=True, kw_only=True):
@@ -554,7 +554,7 @@ class Token(Table, frozen=True, kw_only=True):
     def find_problems(self) -> Iterator[Problem]:
         if self.shared_references and self.readable_accounts is not None:
             yield Problem("shared_references", "not allowed here; allowed: without participant and accounts")
-        # An onboarding token could otherwise take a reference that the treasury needs later.
+        # With shared references, an onboarding token could use up a reference that the treasury needs later.
         if self.shared_references and self.role == "onboarding":
             yield Problem("shared_references", 'not allowed with role "onboarding"')
         if self.participant is None and self.role == "trader":
@@ -602,7 +602,7 @@ def name_close_out_session(recipient: str) -> str:
 
 
 def find_recipient(session: str) -> str:
-    """Return the CompID that gets an order's reports, given the order's session name. They differ for a close-out."""
+    """Return the CompID that gets an order's reports. It is the order's session name, except for a close-out."""
     return session.removeprefix(CLOSE_OUT_SESSIONS)
 
 

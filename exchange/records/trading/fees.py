@@ -13,7 +13,8 @@ _WHOLE: int = 10**RATE_DECIMALS
 class SymmetricRate(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """A fee rate that applies to the trade's value times (`max_price` - price) / `max_price`.
 
-    The fee per contract is then the same at prices of 10% and 90% of `max_price`. `max_price` is in the trade's ticks.
+    The fee per contract is thus symmetric around the middle of the price range: it is the same at 10% and at 90% of
+    `max_price`. `max_price` is in the same ticks as the trade's price.
     """
 
     rate: int
@@ -34,7 +35,7 @@ class Fee(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown
 
     @property
     def is_rebate(self) -> bool:
-        """Whether this is a rebate. The rate decides, because the amount may have been rounded to 0."""
+        """Whether this is a rebate. It is judged by the rate's sign, because the amount may have been rounded to 0."""
         return (self.rate if isinstance(self.rate, int) else self.rate.rate) < 0
 
 

@@ -32,7 +32,10 @@ def format_trade_id(partition: str, cause: int, number: int) -> str:
 
 
 def find_run_suffix(venue_name: str) -> str:
-    """Return the suffix that a sandbox appends to the partition name in its clients' IDs, or "" for other venues."""
+    """Return the suffix that identifies a sandbox's run, or "" if the venue is not a sandbox.
+
+    In the IDs that a sandbox sends to its clients, this suffix follows the partition name.
+    """
     return venue_name.removeprefix(SANDBOX_NAME) if venue_name.startswith(f"{SANDBOX_NAME}.") else ""
 
 

@@ -50,7 +50,10 @@ class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value)
 
 
 class InstrumentRedefined(Payload, frozen=True, tag=Kind.INSTRUMENT_REDEFINED.value):
-    """An instrument was changed or relisted, possibly in a new partition. If its units change, its book is empty."""
+    """An instrument was changed or relisted, possibly in a new partition.
+
+    If the instrument's units have changed, its book is empty.
+    """
 
     definition: InstrumentDefined
     cause: int
@@ -113,8 +116,8 @@ class HaltExplained(Payload, frozen=True, tag=Kind.HALT_EXPLAINED.value):
 class IndicationChanged(Payload, frozen=True, tag=Kind.INDICATION_CHANGED.value):
     """The outcome that an instrument's auction would have if it ended now.
 
-    It is valid until the next IndicationChanged or a change of phase. `price` is None if nothing would trade.
-    `imbalance` is the quantity that would be left over on `imbalance_side`.
+    The indication is valid until the next IndicationChanged or a change of phase. `price` is None if nothing would
+    trade. `imbalance` is the quantity that would be left over on `imbalance_side`.
     """
 
     symbol: str
@@ -135,7 +138,7 @@ class TermsChanged(Payload, frozen=True, tag=Kind.TERMS_CHANGED.value):
 
 
 class BandChanged(Payload, frozen=True, tag=Kind.BAND_CHANGED.value):
-    """An instrument's price band and the end of its auction, as in a BandSet.
+    """An instrument's price band, or the end time of its auction, has changed. The fields are those of a BandSet.
 
     The band already reflects any trades of `cause`, so a reader must not move it for those trades again.
     """
@@ -163,7 +166,8 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
     - `candles` maps each candle interval, in seconds, to the candle that contains the trade. A candle is None if no
       trade is left in it.
     - `statistics` covers the trading day, and is None if no trade is left in that day.
-    - `earlier_trade` is set if a bust has freed a place in the list of recent trades. It becomes the oldest of them.
+    - `earlier_trade` refills the list of recent trades after a bust has removed one. It becomes the list's oldest
+      trade.
     """
 
     symbol: str
@@ -182,7 +186,8 @@ class MarkChanged(Payload, frozen=True, tag=Kind.MARK_CHANGED.value):
     - `price` is None if the trades behind the mark were busted.
     - `time` is the time of the last trade that counted towards the mark.
     - `volume` is the quantity on which the price is based.
-    - `traded` is the total quantity that has counted since the instrument was last listed in this partition.
+    - `traded` is the total quantity of the trades that have counted towards a mark, since the instrument was last
+      listed in this partition.
     """
 
     symbol: str

@@ -1,7 +1,8 @@
 """Records of a symbol partition's `moved-orders` stream: the history of an instrument that moves to this partition.
 
-The operator service writes them before it lists the instrument here. The matcher needs the old ClOrdIDs to recognize an
-order that is resent after the move as a duplicate. It needs the old positions to check new orders against them.
+The operator service writes them before it lists the instrument here. The matcher needs the old ClOrdIDs to detect
+duplicates, because a member may resend an order after the move. It needs the old net positions to check new orders
+against them.
 
 Unlike `refdata`, the stream is subject to retention.
 """
@@ -34,11 +35,11 @@ class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
 class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
     """The net positions in `symbol` that participants have built up in the partition `source`.
 
-    `quantities` maps some of the participants to the quantity that they bought minus sold there, as an exact amount. It
-    replaces any earlier quantity for the same source and participant.
+    `quantities` gives, by participant, the quantity bought minus the quantity sold in `source`, as an exact amount. One
+    record need not list every participant. Each quantity replaces any earlier one for the same source and participant.
 
-    `is_complete` is false if `source` listed the instrument before it had the rules of release 1.1. The trades from
-    before those rules are then missing from the quantities.
+    `is_complete` is false if `source` already listed the instrument under the rules of release 1.0. Matchers did not
+    count positions under those rules, so the trades of that time are missing from the quantities.
     """
 
     symbol: str

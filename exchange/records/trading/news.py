@@ -4,11 +4,11 @@ The operator writes each item to the stream `emergency/operator/news` of one sym
 partitioner copies the item to the news stream of each recipient. If the item is for everyone, it also goes to the
 public news stream. News never enters a user stream, so no drop copy reads it.
 
-Each recipient has its own stream, because gaps in the positions of a shared stream would reveal that others had
-received private news.
+Each recipient has its own stream. In a shared stream, a member would see positions being skipped, and could tell that
+others had received private news.
 
-The name of the operator's stream starts with `emergency/` only for compatibility. In a cluster that an earlier release
-has configured, the NATS permissions allow the operator no other new streams.
+The name of the operator's stream starts with `emergency/` only for compatibility. NATS servers that were configured by
+release 1.0 let the operator create streams only under that prefix.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,8 +27,9 @@ MAILBOX_SUFFIX = "/news"
 class NewsPublished(Payload, frozen=True, tag=Kind.NEWS_PUBLISHED.value):
     """A news item for `participants`, or for everyone if that is None.
 
-    `id` is random, because a counter would reveal that there were other items. `public_partition` is the user partition
-    that has the public news stream. `who` is the author, and `key` is the author's idempotency key, or empty.
+    `id` is random. With a counter, a member could tell from missing numbers that others had received private news.
+    `public_partition` is the user partition that has the public news stream. `who` is the author, and `key` is the
+    author's idempotency key, or empty.
     """
 
     id: str

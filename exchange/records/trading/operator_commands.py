@@ -1,7 +1,7 @@
 """Records of a symbol partition's `operator` and `emergency/WRITER` streams: commands for a running market.
 
-Each records the operator (`who`) and the reason (`why`); its sequencing time is the timestamp. The matcher writes the
-outcome to the tape.
+Each command names the operator (`who`) and the reason (`why`). Its timestamp is the record's sequencing time. The
+matcher writes the outcome to the tape.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ NATS servers that were configured by release 1.0 let the operator create streams
 PENDING_STREAM = f"{EMERGENCY_STREAMS}pending"
 """The stream of the commands that were given during an outage.
 
-A sequencer writes them when it returns. A record's event time is the time at which the command was given.
+The sequencer writes them when it is running again. A record's event time is the time at which the command was given.
 """
 
 DECIMAL_PATTERN = r"\A[0-9]{1,40}(\.[0-9]{1,40})?\Z"
@@ -67,7 +67,7 @@ OPERATOR_PHASES = (
 """The phases that a PhaseSet may name."""
 
 MAX_AUCTION_S = 86_400
-"""The longest duration in a PhaseSet."""
+"""The longest auction that a PhaseSet may start, in seconds."""
 
 
 class PhaseSet(Payload, frozen=True, tag=Kind.PHASE_SET.value):
@@ -99,8 +99,8 @@ class CancelOnBehalf(Payload, frozen=True, tag=Kind.CANCEL_ON_BEHALF.value):
 class AmendTrade(Payload, frozen=True, tag=Kind.AMEND_TRADE.value):
     """Busts or corrects the trade `<partition>-<trade_cause>-T<trade_number>`. A quantity of 0 is a bust.
 
-    `price` and `quantity` are decimal text, because only the matcher knows the trade's tick size and lot size. If one
-    of them is None, the trade keeps its current value.
+    `price` and `quantity` are decimal text, because only the matcher knows the trade's tick size and lot size. None
+    leaves the trade's price or quantity unchanged.
     """
 
     trade_cause: int
@@ -154,8 +154,8 @@ class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
 class SuspendBudgets(Payload, frozen=True, tag=Kind.SUSPEND_BUDGETS.value):
     """Cancels a participant's orders and rejects new ones, because a record about its credit is being quarantined.
 
-    It also turns on the participant's credit check, in case the quarantined record was meant to do that. Written to
-    every symbol partition.
+    This command also turns on the participant's credit check, in case the quarantined record was meant to do that.
+    Written to every symbol partition.
     """
 
     participant: str
@@ -179,7 +179,7 @@ class CloseOut(Payload, frozen=True, tag=Kind.CLOSE_OUT.value):
 
     The operator service bases the order on the participant's balances, which it read at the time `read_at`. Those
     balances include this partition's trades below the position `read_end`. `cash` is the most that a buy may spend.
-    `session` is the FIX session that gets the order's reports, and `account` is their Account(1).
+    `session` is the FIX session that gets the order's reports, and `account` is the Account(1) in those reports.
     """
 
     participant: str

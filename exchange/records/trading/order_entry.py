@@ -3,9 +3,9 @@
 The stream name identifies the participant and session. Each request carries the sequence index and MsgSeqNum of its FIX
 message, which together identify the message permanently (architecture, sessions).
 
-Connection state records let matchers cancel on disconnect (docs/reference/rules.md). They do not come from a FIX
-message, so they repeat the MsgSeqNum of the client's last message. Each gateway also writes heartbeats to a separate
-stream. One heartbeat covers all the sessions of that gateway.
+Connection state records let matchers cancel on disconnect (docs/reference/rules.md). These records do not come from a
+FIX message, so they repeat the MsgSeqNum of the client's last message. Each gateway also writes heartbeats to a
+separate stream. One heartbeat covers all the sessions of that gateway.
 """
 
 from collections.abc import Callable, Mapping
@@ -35,7 +35,10 @@ vol. 1, third-party routing).
 """
 
 SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
-"""Every Side(54) of FIX 4.4, by the integer that records store. It has unsupported sides too, which rejects echo."""
+"""The FIX 4.4 code of each Side(54), by the integer that records store.
+
+It includes the sides that the venue does not support, because a reject must echo the order's side.
+"""
 
 ORDER_STREAMS = "orders/"
 """The prefix of the streams in which the sessions' requests reach a symbol partition."""
@@ -56,14 +59,14 @@ class Side(IntEnum):
 
 
 BOOK_SIDES: Mapping[int, int] = {int(side): int(Side.BUY if side is Side.BUY else Side.SELL) for side in Side}
-"""Maps each supported Side to BUY or SELL. A short sale matches as a sell and keeps its own value in reports."""
+"""Maps each supported Side to BUY or SELL. A short sale matches as a sell, but its reports show the original Side."""
 
 
 class OrdStatus(IntEnum):
     """FIX OrdStatus(39). Each value is the FIX character read as a hexadecimal digit.
 
-    DONE_FOR_DAY, PENDING_CANCEL, REJECTED and PENDING_REPLACE are stored only by a sandbox. So is PENDING_NEW, except
-    for an order that waits for funds.
+    Only a sandbox stores DONE_FOR_DAY, PENDING_CANCEL, REJECTED and PENDING_REPLACE. Outside a sandbox, PENDING_NEW is
+    stored only for an order that waits for funds.
     """
 
     NEW = 0
@@ -129,12 +132,12 @@ class MassScope(IntEnum):
 
 
 class OrderOptions(Options, frozen=True):
-    """The attributes that most orders do not have. An order without any has None instead of an empty OrderOptions."""
+    """The attributes that most orders do not have. If none is set, the order has None in place of this struct."""
 
     min_qty: Unsigned = 0
-    """MinQty(110) in lots: the order is canceled without fills unless this much can trade on entry."""
+    """MinQty(110) in lots. If less than this can trade on entry, the order is canceled without any fill."""
     stop_price: Unsigned = 0
-    """StopPx(99) in ticks. It is kept for reports after the order is triggered."""
+    """StopPx(99) in ticks. It stays set after the order is triggered, because the order's reports still show it."""
     max_floor: Unsigned = 0
     """MaxFloor(111) in lots: the most that an iceberg displays."""
     post_only: bool = False
@@ -199,9 +202,10 @@ class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
 
 
 class ChangeRequest(Request, frozen=True):
-    """The base of cancels and replaces. Identifies the order by `order_position` or, if None, by `orig_cl_ord_id`.
+    """The base of cancels and replaces.
 
-    `order_position` is None if OrderID(37) was absent, and NO_ORDER if it is malformed or from another partition.
+    `order_position` comes from OrderID(37), and identifies the order. It is NO_ORDER if the OrderID is malformed or
+    from another partition. Without an OrderID, it is None, and `orig_cl_ord_id` identifies the order.
     """
 
     cl_ord_id: str
@@ -219,8 +223,8 @@ class CancelOrder(ChangeRequest, frozen=True, tag=Kind.CANCEL_ORDER.value):
 class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
     """OrderCancelReplaceRequest(G), converted to ticks and lots of `units` like a NewOrder.
 
-    `quantity` is the order's new total in lots, including fills; `price` in ticks. `account`, `time_in_force`,
-    `quantity`, `price` and `options` are None if the message omits them: the order keeps its current value.
+    `quantity` is the order's new total in lots, including fills. `price` is in ticks. `account`, `time_in_force`,
+    `quantity`, `price` and `options` are None if the message omits them. The order then keeps its current value.
     """
 
     account: str | None
@@ -274,8 +278,8 @@ class InvalidOrder(Request, frozen=True, tag=Kind.INVALID_ORDER.value):
 class InvalidRequest(ChangeRequest, frozen=True):
     """A cancel or replace that the gateway could not route or convert. The matcher rejects it with `reject_reason`.
 
-    It is written to the symbol's partition, so that the reject can state the order's status. If the symbol is unknown,
-    it is written to the session's home partition. `symbol` and `detail` hold text from the message.
+    The record goes to the symbol's partition, so that the reject can state the order's status. If the symbol is
+    unknown, the record goes to the session's home partition. `symbol` and `detail` hold text from the message.
     """
 
     side: Unsigned
@@ -327,16 +331,16 @@ class MassStatusRequest(MassRequest, frozen=True, tag=Kind.MASS_STATUS_REQUEST.v
     """OrderMassStatusRequest(AF); `request_id` is its MassStatusReqID(584)."""
 
     payer: str | None = None
-    """The participant whose quota is charged, if a drop-copy session sent the request.
+    """The participant whose quota is charged for the request. It is set only if a drop-copy session sent the request.
 
-    Such a session may list the orders of another participant, which must not pay for that.
+    A drop-copy session may list another participant's orders, and must not use up that participant's quota.
     """
 
 
 class ScopedStatusRequest(Payload, frozen=True, tag=Kind.SCOPED_STATUS_REQUEST.value):
     """A status request from a drop-copy session whose scope covers only some of a participant's orders.
 
-    Only orders for one of `accounts`, or entered by one of `sessions`, are visible to it.
+    The request finds only the orders that are for one of `accounts`, or were entered by one of `sessions`.
     """
 
     accounts: tuple[str, ...]
@@ -410,14 +414,14 @@ class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.va
 
 
 class SessionDisconnected(SessionRecord, frozen=True, tag=Kind.SESSION_DISCONNECTED.value):
-    """The connection with `fencing_token` ended. If `cancels` is False, it ended cleanly and its orders stay live."""
+    """The connection with `fencing_token` ended. If `cancels` is False, the session's orders stay live."""
 
     fencing_token: Unsigned
     cancels: bool
 
 
 class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
-    """A gateway heartbeat. A new `instance_id` means a restart, which disconnected the gateway's sessions."""
+    """A gateway heartbeat. A new `instance_id` shows that the gateway has restarted, and so has lost its sessions."""
 
     instance_id: Unsigned
 

@@ -36,8 +36,8 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
     def to_utc(self, local: int) -> UtcSeconds:
         """Convert a local time to UTC. Both are in seconds since 1970.
 
-        When daylight saving time ends, a local time occurs twice, and the result is its first occurrence. When it
-        begins, some local times are skipped, and the result for those is the moment of the transition.
+        When the clocks go back, some local times occur twice. Such a time is converted to its first occurrence. When
+        the clocks go forward, some local times do not occur. Such a time is converted to the moment of the change.
         """
         time = local - self.first_offset
         for transition, offset in self.transitions:
@@ -66,7 +66,7 @@ class TradingPhase(IntEnum):
     DELISTED = 3
     """The instrument is no longer listed in this partition, and has no orders."""
     CLOSED = 4
-    """As HALTED, but part of the schedule."""
+    """The market is closed, usually by the schedule. The same restrictions apply as in HALTED."""
     OPENING_AUCTION = 5
     REOPENING_AUCTION = 6
     CLOSING_AUCTION = 7

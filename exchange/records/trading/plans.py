@@ -19,20 +19,21 @@ REQUESTS = "requests"
 
 
 class PlanCommitted(Payload, frozen=True, tag=Kind.PLAN_COMMITTED.value):
-    """Commits a plan, which consists of the `records` records just before this one.
+    """Commits the plan that directly precedes this record. `records` is the number of records in that plan.
 
-    Any other records since the previous commit belong to an abandoned plan, and have no effect.
+    If more records than that have been written since the previous commit, the earlier ones belong to an abandoned plan,
+    and have no effect.
     """
 
     records: int
 
 
 class NoticesSent(Payload, frozen=True, tag=Kind.NOTICES_SENT.value):
-    """Notes that the news items which announce the earlier plans have been published. It is not part of a plan."""
+    """Notes that members have been sent the news items about all earlier plans. This record is not part of a plan."""
 
 
 class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
-    """Reserves an idempotency key of `who` for the request that has this `digest`."""
+    """The operator `who` has started a request with the idempotency key `key`. `digest` identifies the request."""
 
     who: str
     key: str

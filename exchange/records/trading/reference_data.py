@@ -1,8 +1,8 @@
 """Records that set the venue's entities, as found in a symbol partition's `refdata` stream.
 
 A record named `...Set` is an upsert: it creates its entity or replaces all of its settings. It never changes whether
-the entity is halted, killed or disabled. Each record has the operator's name (`who`) and a reason (`why`); its
-sequencing time is the timestamp. Decoders ignore a record that is malformed or has an invalid entity.
+the entity is halted, killed or disabled. Each record has the operator's name (`who`) and a reason (`why`). Its
+timestamp is its sequencing time. Decoders ignore a record that is malformed or has an invalid entity.
 """
 
 from collections.abc import Callable
@@ -70,8 +70,9 @@ class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
     1.2 on, a change of a contract's description cancels its orders too.
 
     A new listing starts in the scheduled phase. It starts halted instead if `halted` is set, or if the symbol was
-    delisted from this partition before. `quote_scale` is the number of decimal places of the quote asset. Fees are
-    rounded to that many places.
+    delisted from this partition before.
+
+    `quote_scale` is the number of decimal places of the quote asset. Fees are rounded to that many places.
     """
 
     instrument: Instrument
@@ -87,8 +88,8 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
     - `moved_to` is the partition that will list the instrument next, or None if this is not part of a move.
     - `settlement_price` settles a cash-settled instrument. The ledger converts its positions to cash at this price, and
       the instrument can never be listed again.
-    - `repeats` is normally 0. If a decoder has skipped the settlement, the operator publishes it again with a higher
-      number.
+    - `repeats` is normally 0. If a decoder has skipped the settlement, the operator publishes this record again, with
+      `repeats` raised by one.
     """
 
     symbol: _Text
@@ -104,7 +105,7 @@ class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
 
     Nothing is paid yet. At the venue time `settles_at`, the operator service writes an InstrumentDelisted, which
     settles the contract. If the contract moves to another partition, that partition receives this record before the
-    listing.
+    contract's InstrumentSet.
     """
 
     symbol: _Text
@@ -115,7 +116,7 @@ class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
 
 
 class PaymentHeld(ResultAnnounced, frozen=True, tag=Kind.PAYMENT_HELD.value):
-    """Holds the payment of an announced result, which fell due in safe mode or under the venue's kill switch.
+    """Suspends the payment of an announced result, because it fell due in safe mode or under the venue's kill switch.
 
     The record replaces the ResultAnnounced, and repeats its fields. Market data still shows the price, but no time of
     payment. The contract is paid only after a new ResultAnnounced.
@@ -125,8 +126,8 @@ class PaymentHeld(ResultAnnounced, frozen=True, tag=Kind.PAYMENT_HELD.value):
 class PaymentDelaySet(Payload, frozen=True, tag=Kind.PAYMENT_DELAY_SET.value):
     """Records the delay between a result's announcement and its payment. Only the plan log has this record.
 
-    It is in the same plan as the ResultAnnounced. If the payment is held, the operator service needs the delay to
-    restart it.
+    The record is in the same plan as the ResultAnnounced. If the payment is held, the operator service uses the stored
+    delay to schedule the payment again.
     """
 
     symbol: _Text
@@ -149,7 +150,7 @@ class ResultWithdrawn(Payload, frozen=True, tag=Kind.RESULT_WITHDRAWN.value):
 
 
 class InstrumentDefaultsSet(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFAULTS_SET.value):
-    """Replaces the defaults of the instruments that are added later. Only the plan log has it."""
+    """Replaces the default settings for instruments that are added later. Only the plan log has this record."""
 
     defaults: InstrumentDefaults
     who: str = CONFIG
@@ -235,7 +236,9 @@ class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
 
 
 class SessionSet(Payload, frozen=True, tag=Kind.SESSION_SET.value):
-    """Adds a FIX session, or replaces its settings. Of the symbol partitions, only its home partition gets this record.
+    """Adds a FIX session, or replaces its settings.
+
+    The only symbol partition that gets this record is the session's home partition.
 
     `password_hash` is an argon2 hash. `account_owners` has the participant that owns each of the session's
     `scope_accounts`, in the same order. `session_owners` does the same for `scope_sessions`.
@@ -322,9 +325,9 @@ class ParticipantJoined(Payload, frozen=True, tag=Kind.PARTICIPANT_JOINED.value)
 class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
     """Enters or leaves safe mode.
 
-    In safe mode, nothing trades and no announced result is paid. Tokens can only read, and give restrictive commands
-    such as cancels and halts. A release that does not know this record refuses to start the venue, as it does for a
-    RulesSet.
+    In safe mode, nothing trades and no announced result is paid. A bearer token can be used only to read, and for
+    restrictive commands such as cancels and halts. A release that does not know this record refuses to start the venue,
+    as it does for a RulesSet.
     """
 
     active: bool

@@ -29,7 +29,7 @@ class RejectReason(IntEnum):
     CLOCK_NOT_ACCEPTED = 194
     """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time.
 
-    If that clock is right, the book may still hold orders that should have expired.
+    Trading would be unsafe: if the gateway's clock is right, the book may hold orders that should have expired.
     """
     STALE_ORDER = 15
     """The request was first sent more than `stale_after_s` ago, or was resent after a cancel on disconnect."""
@@ -84,9 +84,9 @@ class RejectReason(IntEnum):
     UNKNOWN_ACCOUNT = 14
     """Account(1) belongs to another participant, or is not one of this participant's registered accounts."""
     UNUSED_CL_ORD_ID = 63
-    """A lookup has found that the participant has never used the ClOrdID in this partition."""
+    """A status request by ClOrdID alone names a ClOrdID that the participant has never used in this partition."""
     ORDER_MOVED = 62
-    """A status request by ClOrdID is for an order that was entered before the instrument moved to this partition."""
+    """A status request names the ClOrdID of an order from before the instrument moved to this partition."""
     UNKNOWN_ORDER = 20
     """This partition has no such live or remembered order for the participant."""
     ORDER_MISMATCH = 21
@@ -118,7 +118,7 @@ class RejectReason(IntEnum):
     TOO_MANY_OPEN_ORDERS = 89
     """The participant has its maximum number of open orders in this partition."""
     POSITION_LIMIT = 35
-    """With the participant's other open orders, the order could take its position beyond the instrument's limit."""
+    """The participant's position could exceed the instrument's limit if this order and its other open orders filled."""
     CREDIT_CHECK_REQUIRED = 36
     """Only credit-checked participants may trade a collateralized contract."""
     CREDIT_UNAVAILABLE = 32
@@ -126,7 +126,7 @@ class RejectReason(IntEnum):
     INSUFFICIENT_CREDIT = 33
     """The order needs more than the participant's free funds and credit line, or its account is overdrawn or frozen."""
     TRADE_TOO_OLD = 120
-    """The trade to bust or correct precedes the matcher's window of trades."""
+    """The trade to bust or correct is older than the recent trades that the matcher remembers."""
     UNKNOWN_TRADE = 121
     """No trade has this ID."""
     TRADE_BUSTED = 122
@@ -225,8 +225,9 @@ def _classify(reason: RejectReason) -> RejectCategory:
 REJECT_CATEGORIES = {reason: _classify(reason) for reason in RejectReason}
 """The category of each reason.
 
-With the wrong category, a rejected replace could leave a member's quote in the book at its old price. Replays of old
-logs depend on the categories, so changing that of a released reason requires a new value of Rules.
+The category decides whether a rejected cancel/replace still reduces or cancels its order. A wrong category could
+therefore leave a member's quote in the book at its old price. Replays of old logs depend on the categories, so changing
+the category of a released reason requires a new value of Rules.
 """
 
 UNIT_REJECTS = frozenset(
@@ -237,7 +238,10 @@ UNIT_REJECTS = frozenset(
         RejectReason.INVALID_MAX_FLOOR,
     )
 )
-"""Rejects by the gateway that depend on an instrument's tick size or lot size, which can change."""
+"""The gateway's reject reasons that depend on an instrument's tick size or lot size.
+
+Those sizes can change, so a request that gets one of these rejects may have been valid when it was first sent.
+"""
 
 
 class Reject(msgspec.Struct, frozen=True):
@@ -248,5 +252,5 @@ class Reject(msgspec.Struct, frozen=True):
 
     @property
     def consumes_cl_ord_id(self) -> bool:
-        """Whether the rejected request's ClOrdID is added to the participant's history."""
+        """Whether the reject uses up the request's ClOrdID, so that the participant cannot use it again."""
         return self.reason not in ADMISSION_REJECTS and self.reason is not RejectReason.DUPLICATE_CL_ORD_ID

@@ -22,8 +22,8 @@ RULES = "rules"
 class RuleChange:
     """A row of `RuleHistory`: a change of behaviour, and the release whose rules introduced it, such as `1.5`.
 
-    Read from a venue's rules, as in `state.rules.has_news`, it is a bool that says whether they include the change.
-    Read from the class, as in `Rules.has_news`, it is this row.
+    This is a descriptor. `state.rules.has_news` is a bool: whether the venue's rules include the change.
+    `Rules.has_news`, on the class, is the row itself.
     """
 
     def __init__(self, release: str) -> None:
@@ -40,7 +40,7 @@ class RuleChange:
         if rules is None:
             return self
         is_included = rules >= self.since
-        setattr(rules, self._name, is_included)  # like `cached_property`, so that later reads cost no call
+        setattr(rules, self._name, is_included)  # cache the result, so that later reads skip this method
         return is_included
 
     @property
@@ -50,7 +50,7 @@ class RuleChange:
 
     @property
     def requirement(self) -> str:
-        """The error for a request that needs this change; see `Rules.requirement`."""
+        """The error text for a request that needs this change, if the venue's rules do not include it yet."""
         return self.since.requirement
 
 
@@ -64,9 +64,9 @@ class RuleHistory:
     # Release 1.1: the matcher
 
     carries_all_fee_fractions = RuleChange("1.1")
-    """The fraction of a minor unit in every fee is carried forward, and charged with a later fill.
+    """When a fee is rounded to minor units, the fraction that is left over is always charged with a later fill.
 
-    Before, a fee was carried forward only if it had been rounded to 0. Other fractions were dropped.
+    Before, the fraction was carried forward only if the whole fee had been rounded to 0. Otherwise it was dropped.
     """
     counts_positions = RuleChange("1.1")
     """The matcher counts each participant's position in each instrument. Before, only the ledger knew positions."""
@@ -78,8 +78,8 @@ class RuleHistory:
     market_buy_requests_worst_cost = RuleChange("1.1")
     """A market buy requests funds for the worst price that it can reach.
 
-    That matters if it may skip offers, as with self-trade prevention, or start a volatility auction. Before, it
-    requested only the cost of the best offers in the book.
+    Before, it requested only the cost of the best offers in the book. That was too little if the order skipped some
+    offers, as with self-trade prevention, or started a volatility auction.
     """
     empty_market_buy_needs_funds = RuleChange("1.1")
     """A market buy needs some funds even if there are no offers, so that a blocked account's order is rejected.
@@ -92,10 +92,9 @@ class RuleHistory:
     Before, it executed at once, and bought only what the partition's budget covered.
     """
     names_partition_shortfall = RuleChange("1.1")
-    """A market order that only the partition's budget cannot cover is canceled with its own reason.
+    """A market order that runs out of budget gets a separate cancel reason if its participant has funds elsewhere.
 
-    That reason is `INSUFFICIENT_CREDIT_IN_PARTITION`. Before, the reason was always `INSUFFICIENT_CREDIT`, even if the
-    participant had funds elsewhere.
+    That reason is `INSUFFICIENT_CREDIT_IN_PARTITION`. Before, the reason was always `INSUFFICIENT_CREDIT`.
     """
     suspends_budgets = RuleChange("1.1")
     """Quarantining a record about credit suspends the budgets that it affects, until the operator resets them.
@@ -175,8 +174,8 @@ class RuleHistory:
     activation_checks_rules = RuleChange("1.1")
     """`ordinal admin activate` refuses a venue whose rules are newer than its own release.
 
-    Before, it did not check the rules. An upgrade from those rules therefore publishes a FirstReleaseRetired record,
-    which stops release 1.0 because it cannot decode it.
+    Before, the command did not check the rules. An upgrade from the rules of release 1.0 therefore publishes a
+    FirstReleaseRetired record. Release 1.0 cannot decode that record, and so cannot activate a decoder.
     """
 
     # Release 1.2
@@ -194,16 +193,16 @@ class RuleHistory:
     has_close_outs = RuleChange("1.2")
     """The operator can close out an overdrawn member's position. Before, the matcher rejected that command."""
     frozen_account_accepts_deposits = RuleChange("1.2")
-    """Funds from outside can arrive in a frozen account. Before, the ledger rejected them."""
+    """A frozen account can receive deposits. Before, the ledger rejected them."""
     projection_reports_moves = RuleChange("1.2")
     """A projection gets an InstrumentMoved record when an instrument moves to another partition.
 
     Before, the instrument's records just stopped, without a notice.
     """
     has_payment_controls = RuleChange("1.2")
-    """The operator can withdraw an announced result, and the log records the delay and any hold of its payment.
+    """The operator can withdraw an announced result. The log records the payment's delay, and whether it is held.
 
-    Before, a result could not be withdrawn, and neither the delay nor a hold was recorded.
+    Before, a result could not be withdrawn, and the log had no PaymentDelaySet or PaymentHeld.
     """
     sends_contract_notices = RuleChange("1.2")
     """Members get news when a contract's terms or its announced result change.
@@ -229,16 +228,16 @@ class RuleHistory:
     # Release 1.4
 
     waiting_sale_valued_at_later_bid = RuleChange("1.4")
-    """`max_notional` has a minimum price for a sale that waits for a trigger or an auction.
+    """The `max_notional` check assumes a minimum price for a sell order that waits for a trigger or an auction.
 
-    A stop is valued at no less than its stop price, and any other such sale at no less than the reference price.
-    Before, these sales were valued like any other: at their limit, or at the best bid if that was higher.
+    That minimum is the stop price for a stop order, and the reference price for any other. Before, these orders were
+    valued like any other sell order: at their limit, or at the best bid if that was higher.
     """
     counts_market_order_after_wait = RuleChange("1.4")
     """A market order that has waited for funds is checked against `max_open_orders` again.
 
-    An auction may have begun meanwhile, in which the order would stay open. Before, the order was checked only when it
-    arrived.
+    An auction may have begun during the wait, and in an auction a market order stays open. Before, the order was
+    checked only when it arrived.
     """
     oversized_order_can_be_reduced = RuleChange("1.4")
     """A cancel/replace may reduce an order even if the new quantity is still above `largest_order`.
@@ -249,7 +248,7 @@ class RuleHistory:
     # Release 1.5
 
     rejected_replace_reduces_order = RuleChange("1.5")
-    """A cancel/replace that is rejected for time or load, as stale or throttled, still reduces or cancels its order.
+    """A cancel/replace that is rejected for time or load, such as a stale one, still reduces or cancels its order.
 
     Before, a rejected replace always left the order unchanged.
     """
@@ -269,9 +268,9 @@ class RuleHistory:
     Before, each trade moved the band.
     """
     every_sale_valued_at_reference = RuleChange("1.5")
-    """`max_notional` values every sale outside a collateralized contract at no less than the reference price.
+    """The `max_notional` check values every sell order at no less than the reference price.
 
-    Before, this minimum applied only to a sale that waited for an auction.
+    Collateralized contracts are exempt. Before, this minimum applied only to an order that waited for an auction.
     """
     counts_unconverted_positions = RuleChange("1.5")
     """When a contract is settled, its positions count as cash at once, for overdrafts and budgets.
@@ -294,8 +293,8 @@ class RuleHistory:
     retreat_overtakes_waiting_orders = RuleChange("2.0")
     """A cancel/replace that lowers a bid or raises an offer goes ahead of the requests that wait for funds.
 
-    It must not add quantity. Before, it waited behind its participant's parked requests, while its order could still
-    trade at the old price.
+    This applies only if the replace adds no quantity. Before, the replace waited behind its participant's parked
+    requests, and meanwhile the order could still trade at the old price.
     """
     auction_accepts_post_only = RuleChange("2.0")
     """An auction accepts post-only orders and their replaces. Before, it rejected them with `WRONG_PHASE`."""
@@ -334,8 +333,9 @@ LATEST_RULES = max(Rules)
 def find_rules(number: int) -> Rules:
     """Return the rules that a decoder follows after a LimitSet with this value.
 
-    For a number that this release does not know, return the nearest rules that it does know. A decoder's snapshot must
-    therefore store the number, and not this result. A later release with the same decoder version may restore the
-    snapshot, and must then follow the newer rules.
+    If this release does not know the number, return the nearest rules that it does know.
+
+    A decoder's snapshot must therefore store the number, and not this result. A later release that does know the number
+    may restore the snapshot, and must then follow the rules that the number selects.
     """
     return Rules(min(max(number, FIRST_RULES), LATEST_RULES))

@@ -1,7 +1,7 @@
 """Records of a symbol partition's `script` stream: the steps with which a sandbox answers requests (decision 132).
 
 Only `ordinal sandbox` may write this stream. Its gateway wraps each request in a HeldRequest, which the matcher
-ignores. Every step has at least one record on the tape.
+ignores. For every step, the matcher writes at least one record to the tape.
 """
 
 from collections.abc import Callable
@@ -20,8 +20,9 @@ COUNTERPARTY = "HOUSE"
 LATEST_ORDER = -2
 """A value of a step's `order_position` that means the most recently released order.
 
-The sandbox uses it when it writes a step before it knows the order's position. The order is that of the latest
-ReleaseRequest with a NewOrder and without `is_rejected`. If the matcher rejected that order, the step finds none.
+The sandbox uses it when it writes a step before it knows the order's position. The value refers to the NewOrder in the
+latest ReleaseRequest, not counting those with `is_rejected`. If the matcher itself rejected that order, the step finds
+no order.
 """
 
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -30,8 +31,8 @@ _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
 class OrderStep(Payload, frozen=True):
     """The base of the steps that concern an order. `order_position` is None if the order does not exist yet.
 
-    `overrides` changes the fields of this step's report. `status` is the order's status until its next step. See
-    OrderOptions for both.
+    `overrides` has FIX fields that replace those of this step's report. `status` is the status that the order shows
+    until its next step. Both work as in OrderOptions.
     """
 
     participant: str
@@ -43,8 +44,8 @@ class OrderStep(Payload, frozen=True):
 class ReleaseRequest(OrderStep, frozen=True, tag=Kind.RELEASE_REQUEST.value):
     """Executes a held request of `session`, or rejects it if `is_rejected` is set.
 
-    `held` is the position of the HeldRequest. A new order does not use the step's `overrides` and `status`, but those
-    in its own OrderOptions.
+    `held` is the position of the HeldRequest. For a new order, the step's `overrides` and `status` are ignored, and the
+    order's own OrderOptions supply them.
     """
 
     session: str

@@ -4,7 +4,7 @@ A Report is forwarded to its participant unchanged. A Trade becomes one Fill for
 
 The tape states every change of the displayed book, so that its readers need not know the order types (decision 57).
 Three kinds of record change the book: an OrderChange, a Trade and an OrderDisplayed. Each states the price and quantity
-that its orders display afterwards.
+that the affected orders display after the change.
 
 An *event* is everything that one order, command or uncross changes. The book is consistent only between events. An
 event continues after an OrderChange or a Trade whose `ends_event` is false. Any other record ends it.
@@ -42,7 +42,7 @@ Display = tuple[int, int]
 
 
 class CancelReason(IntEnum):
-    """`reason` of OrderCanceled."""
+    """Why an order was canceled."""
 
     REQUESTED = 1
     """A member's cancel request."""
@@ -69,9 +69,9 @@ class CancelReason(IntEnum):
     AUCTION_NOT_STARTED = 12
     """The rest of the order would have traded outside the band, but was not allowed to start a volatility auction."""
     THROUGH_BAND = 13
-    """The order rested beyond the price band: a bid above it, or an offer below it.
+    """The order was a resting bid above the price band, or a resting offer below it.
 
-    An incoming order reached it, but could not start a volatility auction.
+    The matcher cancels such an order when an incoming order would trade with it, but cannot start a volatility auction.
     """
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
@@ -80,7 +80,7 @@ class CancelReason(IntEnum):
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant lacks the funds for the rest of a market order, or for an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
-    """A market buy used up this partition's budget, and could not wait for the participant's other funds."""
+    """A market buy used up its budget in this partition, and could not wait for the ledger to grant more funds."""
     BUDGETS_SUSPENDED = 35
     """A record about the participant's credit was quarantined, or the operator has reset its budgets."""
     CREDIT_CHECK_ENDED = 36
@@ -104,7 +104,7 @@ class CancelReason(IntEnum):
     SCRIPTED = 200
     """A rule or a command of the sandbox ended the order."""
     TAKEN_OVER = 201
-    """A sandbox continues the order outside the matcher. No FIX session gets a report of this cancel."""
+    """A sandbox has taken the order over from the matcher. No FIX session gets a report of this cancel."""
 
 
 def pack_notional(notional: int) -> Notional:
@@ -164,8 +164,8 @@ class OrderChange(OrderReport, frozen=True, kw_only=True):
     `display` is the price and quantity that the order displays after this record. It is None if the order is not in the
     book: it has ended, it waits outside the book, or it is an incoming order that has yet to match.
 
-    `ends_event` is whether this is the last record of its event. Only then is the book consistent, and may be
-    published.
+    `ends_event` is whether this is the last record of its event. The book is consistent, and may be published, only
+    after such a record.
     """
 
     display: Display | None = None
@@ -192,8 +192,8 @@ class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     """An order was rejected. It still has an OrderID.
 
     `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
-    `amounts` is copied from an InvalidOrder. If the order was rejected after it had waited for funds, `parked_at` is
-    the position at which it was entered.
+    `amounts` has the FIX fields that the reject must echo, from an InvalidOrder. `parked_at` is set if the order had
+    waited for funds, and is the position of the record that entered the order.
     """
 
     cl_ord_id: str
@@ -235,11 +235,11 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
     """Two orders traded `quantity` lots at `price` ticks. `number` counts the trades of this cause from 1.
 
     In continuous trading, `maker` rested and set the price, and `taker` is the aggressor. An auction has no aggressor:
-    `maker` is the buy order and `taker` the sell order. The maker's report has `ordinal`, and the taker's `ordinal +
-    1`.
+    `maker` is the buy order and `taker` the sell order. The maker's report has `ordinal`, and the taker's has the next
+    number.
 
-    See OrderChange for the last three fields. If the trade used up an iceberg's peak, the iceberg's display is already
-    that of its next peak.
+    `maker_display` and `taker_display` are what each order displays in the book after the trade. If the trade used up
+    an iceberg's peak, that is the next peak. `ends_event` is whether this is the last record of its event.
     """
 
     number: int
@@ -294,8 +294,8 @@ class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
 class OrderCanceled(OrderChange, frozen=True, tag=Kind.ORDER_CANCELED.value):
     """An order was canceled before it was completely filled.
 
-    `session` entered the order. `requester` is None for an unsolicited cancel (see `reason`). If the reason is
-    MASS_CANCEL, the request may cover more orders, and its response is a MassCanceled.
+    `session` is the session that entered the order. `requester` is None for an unsolicited cancel (see `reason`). If
+    the reason is MASS_CANCEL, this record is not the response to the request: a MassCanceled follows the last cancel.
     """
 
     requester: Requester | None
@@ -328,9 +328,9 @@ class ReplaceRejected(RequestRejected, frozen=True, tag=Kind.REPLACE_REJECTED.va
 class OrderReplaced(OrderChange, frozen=True, tag=Kind.ORDER_REPLACED.value):
     """An order was replaced. The fields hold its new attributes and ClOrdID; any resulting trades follow.
 
-    `session` entered the order. `orig_cl_ord_id` is the previous ClOrdID. `keeps_priority` is whether the order kept
-    its time priority. If the replace asked for a total below `cum_qty`, the order's quantity is `cum_qty`, and the
-    order is filled.
+    `session` is the session that entered the order. `orig_cl_ord_id` is the previous ClOrdID. `keeps_priority` is
+    whether the order kept its time priority. If the replace asked for a total below `cum_qty`, the order's quantity is
+    `cum_qty`, and the order is filled.
     """
 
     requester: Requester
@@ -360,19 +360,20 @@ class OrderReduced(OrderChange, frozen=True, tag=Kind.ORDER_REDUCED.value):
 class OrderCapped(OrderChange, frozen=True, tag=Kind.ORDER_CAPPED.value):
     """A stop or at-the-close order was reduced just before it entered the book, because it exceeded `max_notional`.
 
-    Such an order may exceed the limit if it closes a position. Its new quantity is the position that is left to close.
+    An order may exceed `max_notional` if it closes a position. While this order waited, other orders may have closed
+    part of that position. The order is therefore reduced to the part that is left.
     """
 
 
 class OrderRestricted(OrderChange, frozen=True, tag=Kind.ORDER_RESTRICTED.value):
-    """An order was lowered to the quantity of a refused replace. It keeps its ClOrdID and its time priority."""
+    """An order was reduced to the quantity that a refused replace asked for. It keeps its ClOrdID and time priority."""
 
 
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
-    """An order joins the book with `quantity` lots, which ends the event. It is not a report, and takes no ordinal.
+    """An order joins the book, and displays `quantity` lots. This record ends the event.
 
-    Usually the order's own report or last trade states what it displays. This record is written only if the preceding
-    record is about another order.
+    Usually the order's own report or its last trade states what the order displays. This record is needed only if the
+    preceding record is about another order. It is not a report, and does not use up an `ordinal`.
     """
 
     order_position: int
@@ -436,10 +437,13 @@ class MassStatusReported(MassResponse, frozen=True, tag=Kind.MASS_STATUS_REPORTE
 
 
 class ConnectionStateReported(Report, frozen=True, tag=Kind.CONNECTION_STATE_REPORTED.value):
-    """This partition's view of a session's connection. Follows each connection record and cancel on disconnect.
+    """This partition's view of a session's connection.
+
+    The matcher writes it after each connection state record, and after each cancel on disconnect.
 
     `fencing_token` identifies the session's latest known connection. `canceled_for` is the token of the latest
-    connection for which cancel on disconnect ran here, or 0. `good_till_cancel` is whether that included GTC orders.
+    connection for which cancel on disconnect ran here, or 0. `good_till_cancel` is whether that cancel included GTC
+    orders.
     """
 
     fencing_token: int
@@ -450,8 +454,9 @@ class ConnectionStateReported(Report, frozen=True, tag=Kind.CONNECTION_STATE_REP
 class ScriptedMessage(Report, frozen=True, tag=Kind.SCRIPTED_MESSAGE.value):
     """A FIX message that a sandbox has written. `message` has its fields from MsgType(35) on.
 
-    Unless it `is_verbatim`, it is in FIX 4.4, and each session gets it in its own version. `overrides` applies after
-    that. Drop copies get the message if it `is_copied`.
+    If `is_verbatim` is set, the message is sent as it is. Otherwise it is in FIX 4.4, and is converted to each
+    session's FIX version. `overrides` is applied after the conversion. If `is_copied` is set, drop copies get the
+    message too.
     """
 
     message: bytes
@@ -468,9 +473,10 @@ class InstrumentStateChanged(TapeRecord, frozen=True, tag=Kind.INSTRUMENT_STATE_
 
 
 class AuctionIndicated(TapeRecord, frozen=True, tag=Kind.AUCTION_INDICATED.value):
-    """The outcome that an instrument's auction would have now, in ticks and lots. It takes no ordinal.
+    """The outcome that an instrument's auction would have now, in ticks and lots.
 
-    `price` is None if nothing would trade. `surplus` is the quantity that would be left over on `surplus_side`.
+    `price` is None if nothing would trade. `surplus` is the quantity that would be left over on `surplus_side`. The
+    record does not use up an `ordinal`.
     """
 
     symbol: str
@@ -496,10 +502,10 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
 
 
 class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
-    """An instrument has new terms. The record takes no ordinal.
+    """An instrument has new terms. The record does not use up an `ordinal`.
 
-    It is not written when an instrument is first listed, unless it starts halted. Market data then takes the terms from
-    the InstrumentSet.
+    A first listing normally has no TermsSet, and market data takes its terms from the InstrumentSet. The exception is
+    an instrument that starts halted.
     """
 
     symbol: str
@@ -507,7 +513,7 @@ class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
 
 
 class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
-    """An instrument's price band and the end of its auction. The record takes no ordinal.
+    """An instrument's price band and the end time of its auction. The record does not use up an `ordinal`.
 
     It follows all other records of its cause. `band` is None if the instrument has no band, or if its phase accepts no
     orders. `auction_end` is None unless the instrument is in an auction with a time limit.
@@ -519,7 +525,7 @@ class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
 
 
 class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTED.value):
-    """The sum of a contract's long positions has changed. It takes no ordinal.
+    """The sum of a contract's long positions has changed. The record does not use up an `ordinal`.
 
     `quantity` is decimal text, or None if the contract may have trades from before the rules of release 1.1.
     """
@@ -536,7 +542,11 @@ class ContractSettled(TapeRecord, frozen=True, tag=Kind.CONTRACT_SETTLED.value):
 
 
 class PositionSettled(TapeRecord, frozen=True, tag=Kind.POSITION_SETTLED.value):
-    """The ledger has paid out a participant's position in a settled contract. See PositionConverted for the amounts."""
+    """The ledger has paid out a participant's position in a settled contract.
+
+    The numbers are decimal text. `position` and `payment` are negative for a short position. `price` and `payment` are
+    in the asset `quote`.
+    """
 
     participant: str
     symbol: str
@@ -547,7 +557,7 @@ class PositionSettled(TapeRecord, frozen=True, tag=Kind.POSITION_SETTLED.value):
 
 
 class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
-    """A report to the ledger about a credit budget. It takes no ordinal.
+    """A report to the ledger about a credit budget. The record does not use up an `ordinal`.
 
     It is on the tape so that the ledger receives it in order with the trades.
     """
@@ -556,7 +566,7 @@ class BudgetReported(TapeRecord, frozen=True, tag=Kind.BUDGET_REPORTED.value):
 
 
 class KillSwitchChanged(TapeRecord, frozen=True, tag=Kind.KILL_SWITCH_CHANGED.value):
-    """A kill switch was activated or lifted. `orders` counts the orders that it canceled, just before this record."""
+    """A kill switch was activated or lifted. `orders` counts the resulting cancels, which precede this record."""
 
     scope: KillScope
     name: str
@@ -625,7 +635,7 @@ decode_tape: Callable[[bytes], TapePayload] = msgspec.msgpack.Decoder(TapePayloa
 
 _WITH_REQUESTER = (OrderCanceled, OrderReplaced)
 _REQUEST_SOURCES = (Requester, Response, OrderAccepted, StatusReport)
-"""The classes that `find_request` tests for. An inline union would be built again in every call."""
+"""The classes that identify a request. This is a constant so that `find_request` need not build it in each call."""
 
 
 def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:

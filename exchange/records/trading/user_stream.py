@@ -4,8 +4,8 @@ Tape records about a participant's orders and requests arrive unchanged. The exc
 Fill, which does not name the counterparty.
 
 When a contract is settled, every participant receives a ContractSettled. Each holder of a position then receives a
-PositionSettled. Heartbeats concern the whole symbol partition, so they are written only once, to `<symbol
-partition>/*`.
+PositionSettled. Heartbeats concern the whole symbol partition, so each user partition gets only one copy, in the stream
+`<symbol partition>/*`.
 """
 
 from collections.abc import Callable
@@ -72,8 +72,9 @@ class FillAmended(OrderReport, frozen=True, tag=Kind.FILL_AMENDED.value):
 
 
 class FeedHeartbeat(Payload, frozen=True, tag=Kind.FEED_HEARTBEAT.value):
-    """A matcher heartbeat that the user partitioner has forwarded. It has delivered everything below `symbol_position`.
+    """A matcher heartbeat that the user partitioner has forwarded.
 
+    It shows that the partitioner has delivered every record of the symbol partition below `symbol_position`.
     `sequencing_time` is the time of the clock tick that the matcher acknowledged.
 
     Heartbeats go to one shared stream per user partition. If each member's stream had them, those streams would grow
@@ -111,7 +112,7 @@ decode_user_stream: Callable[[bytes], UserStreamPayload] = msgspec.msgpack.Decod
 
 
 def cause_of(record: UserStreamPayload) -> int:
-    """Return the symbol partition position that caused a record."""
+    """Return the position of a record's cause in the symbol partition."""
     return record.cause if isinstance(record, TapeRecord) else record.symbol_position
 
 
