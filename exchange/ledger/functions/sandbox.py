@@ -92,7 +92,10 @@ def assemble(text: bytes) -> bytes:
 
 @functools.lru_cache(maxsize=8)
 def _compile(binary: bytes) -> tuple[ModuleSummary, wasmtime.Module]:
-    """Validate and compile a binary. The result is cached, so a function's first call does not compile it again."""
+    """Validate and compile a binary.
+
+    The result is cached, so a function that was compiled at its registration is not compiled again at its first call.
+    """
     if len(binary) > MAX_BINARY_BYTES:
         raise InvalidFunctionError(
             f"the module has {len(binary)} bytes; use at most {MAX_BINARY_BYTES}", BuildFault.TOO_LARGE

@@ -119,7 +119,10 @@ class Scheduler:
         return placed if hold is None else [hold.source, hold.target, *placed]
 
     def _may_lack(self, key: FundsKey, amount: int) -> bool:
-        """Return whether the funds `key` may fall short of `amount` when a new waiting submission executes."""
+        """Return whether a submission that starts to wait now may lack funds when its turn comes.
+
+        The submission debits `amount` minor units from the account and asset in `key`.
+        """
         state, (account, asset) = self._ledger.state, key
         if account not in state.budgets or asset not in state.assets:
             return False

@@ -98,7 +98,7 @@ class WaitList:
         return encode((self.next_number, list(self.submissions.values()), self.parties))
 
     def restore(self, content: bytes) -> None:
-        """Restore an empty wait list from a snapshot part. Raises ValueError if the content has another format."""
+        """Load a snapshot part into a new WaitList. Raises ValueError if the content has another format."""
         next_number, submissions, self.parties = _decode(content)
         for submission in submissions:
             self.add(submission)

@@ -78,7 +78,7 @@ class OrdStatus(IntEnum):
     CANCELED = 4
     """Canceled before it was completely filled."""
     EXPIRED = 12
-    """Expired at the end of the trading day (39=C)."""
+    """Expired at its ExpireTime(126), or at the end of its last trading day (39=C)."""
     DONE_FOR_DAY = 3
     PENDING_CANCEL = 6
     REJECTED = 8
