@@ -78,5 +78,5 @@ class LedgerMonitor:
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
-        self._intake.backpressure.forget_backlog()
+        self._intake.backpressure.forget_unbooked_fills()
         await asyncio.sleep(_RETRY_S)

@@ -64,7 +64,7 @@ from gateway.sessions.ports.port import FixPort
 from gateway.sessions.ports.registry import Application, SessionRegistry
 from gateway.transport.hop import serve_hop
 from gateway.transport.intake import Intake
-from gateway.transport.ledger_backpressure import BACKLOG_CHECK_MS, LedgerBackpressure
+from gateway.transport.ledger_backpressure import LEDGER_CHECK_MS, LedgerBackpressure
 from gateway.transport.turns import get_turns
 from gateway.withdrawal import withdraw_while_congested
 
@@ -421,8 +421,8 @@ class Gateway:
         cut_off = CutOffDetector(max(2 * self._stall_timeout_ms, election_ms))
         backpressure = self.intake.backpressure
         while True:
-            may_pause = backpressure.has_backlog or backpressure.is_behind
-            await asyncio.sleep((BACKLOG_CHECK_MS if may_pause else STALL_CHECK_MS) / 1000)
+            may_pause = backpressure.has_many_unbooked_fills or backpressure.is_behind
+            await asyncio.sleep((LEDGER_CHECK_MS if may_pause else STALL_CHECK_MS) / 1000)
             if not self._listening:
                 continue
             now = instant()

@@ -192,7 +192,7 @@ class TradedInstrument:
 
     def set_volatility_auctions(self, length_s: int | None) -> None:
         """Set the length of a volatility auction. With None, there are none, and the band rejects orders instead."""
-        self.volatility_auction_s, self.band.limits_trades = length_s, bool(length_s)
+        self.volatility_auction_s, self.band.has_volatility_auctions = length_s, bool(length_s)
 
     def set_rules(self, rules: Rules) -> None:
         """Follow the market's new rules."""

@@ -157,7 +157,7 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
     if instrument.max_price is not None:
         return likely
     if not market.rules.every_sale_valued_at_reference:
-        is_estimated = market.rules.waiting_sale_valued_at_later_bid
+        is_estimated = market.rules.waiting_sale_has_minimum_value
         return max(likely, _estimate_later_bid(attributes, instrument, likely)) if is_estimated else likely
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         likely = max(likely, attributes.options.stop_price)
@@ -166,7 +166,7 @@ def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: 
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
-    """Return a lower bound in ticks for the value of a sale, under the rule `waiting_sale_valued_at_later_bid`.
+    """Return a lower bound in ticks for the value of a sale, under the rule `waiting_sale_has_minimum_value`.
 
     That is the stop price of a stop, the reference price for a sale that waits for an auction, and otherwise 0.
     """

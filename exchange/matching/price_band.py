@@ -133,9 +133,9 @@ class PriceBand:
         "_symbol",
         "center",
         "changed_symbols",
+        "has_volatility_auctions",
         "highest",
         "is_in_auction",
-        "limits_trades",
         "lowest",
         "must_republish",
         "published",
@@ -154,7 +154,7 @@ class PriceBand:
 
         It is None if the instrument has no band.
         """
-        self.limits_trades = False
+        self.has_volatility_auctions = False
         """Whether the band limits trade prices instead of rejecting orders. That is so with volatility auctions."""
         self.is_in_auction = False
         self.center: int | None = None
@@ -177,7 +177,7 @@ class PriceBand:
 
     def rejects(self, price: int, side: Side) -> bool:
         """Return whether the band rejects a limit price."""
-        if self.limits_trades:
+        if self.has_volatility_auctions:
             return False
         if self.state is WIDE:  # the wide band rejects only a bid that is too high or an offer that is too low
             return price > self.highest if side is Side.BUY else price < self.lowest
@@ -226,7 +226,7 @@ class PriceBand:
             self.update()
 
     def follow_trade(self, price: int) -> None:
-        """Center the band on a trade in continuous trading.
+        """Center the band on a trade in continuous trading. For an auction, call `follow_uncross` instead.
 
         With volatility auctions, the band is held instead: its limits move only after the triggered stops have
         executed.
@@ -234,7 +234,7 @@ class PriceBand:
         if self.width_bps is None or self._reference.confirmation is AWAITED:
             return
         self.center = price
-        if self.limits_trades and self.rules.holds_band_during_stops:
+        if self.has_volatility_auctions and self.rules.holds_band_during_stops:
             self.state = HELD
             self.changed_symbols[self._symbol] = None
             return

@@ -45,7 +45,7 @@ def describe_band(market: Market, instrument: TradedInstrument) -> PublishedBand
     if band.width_bps is None or (band.state is WIDE and instrument.reference.price is None):
         return None, auction_end
     rejects = BandRejects.THROUGH if band.state is WIDE else BandRejects.OUTSIDE
-    if band.limits_trades:
+    if band.has_volatility_auctions:
         rejects = BandRejects.NOTHING
     if band.state is ORDINARY:
         return Band(units, 0, 0, rejects, band.width_bps, max_price), auction_end

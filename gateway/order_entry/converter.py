@@ -264,7 +264,7 @@ class RequestConverter:
             refused = _build_invalid_request(partition, message, route, reject_reason, "")
             if (
                 isinstance(request, ReplaceOrder)
-                and self._references[partition].state.rules.rejected_replace_reduces_order
+                and self._references[partition].state.rules.refused_replace_reduces_order
             ):
                 refused = RefusedReplace(**structs.asdict(refused), terms=request)
             request = refused

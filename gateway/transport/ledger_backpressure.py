@@ -39,8 +39,8 @@ This many may be unbooked at any time, and the venue may make this many per targ
 """
 GUARANTEED_REQUESTS = 250
 """The requests that a gateway may always publish per target lag."""
-BACKLOG_CHECK_MS = 100
-"""The interval at which to call `check` while the ledger may be behind (`has_backlog` or `is_behind`)."""
+LEDGER_CHECK_MS = 100
+"""The interval at which to call `check` while the ledger may be behind (`has_many_unbooked_fills` or `is_behind`)."""
 _TARGET_LAG_MS = 500
 """The target lag: how far the ledger may be behind.
 
@@ -150,7 +150,7 @@ class LedgerBackpressure:
         return self._fills > self._max_fills and self._fills > self._guaranteed_fills.limit
 
     @property
-    def has_backlog(self) -> bool:
+    def has_many_unbooked_fills(self) -> bool:
         """Whether so many fills may be unbooked that input could have to pause."""
         return self._fills - self._booked_fills > GUARANTEED_FILLS
 
@@ -166,7 +166,7 @@ class LedgerBackpressure:
 
         A ledger that has stopped is read only once per target lag.
         """
-        if not (self.has_backlog and (self.is_behind or self._has_old_unbooked_fill(now))):
+        if not (self.has_many_unbooked_fills and (self.is_behind or self._has_old_unbooked_fill(now))):
             return False
         if not self.has_stopped(now) or not self._transaction_counts:
             return True
@@ -186,7 +186,7 @@ class LedgerBackpressure:
             self._booked_fills = self._unbooked_counts.popleft().fills
         self._note_transaction_count(sample.end, now)
         if self.has_stopped(now):
-            self.forget_backlog()
+            self.forget_unbooked_fills()
         elif self._has_old_unbooked_fill(now):
             self._behind_until = now + _BEHIND_FOR_LAGS * self._target_lag_ns
         self.check(now)
@@ -195,7 +195,7 @@ class LedgerBackpressure:
         """Return whether no sample has shown progress for some seconds."""
         return now - self._advanced_at > _STOPPED_AFTER_LAGS * self._target_lag_ns
 
-    def forget_backlog(self) -> None:
+    def forget_unbooked_fills(self) -> None:
         """Count all fills as booked, so that a quiet gateway stops sampling a ledger that shows no progress."""
         self._booked_fills, self._latest_fill = self._fills, None
         self._unbooked_counts.clear()

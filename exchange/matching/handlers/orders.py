@@ -251,7 +251,7 @@ class OrderHandler:
             is_cancel = isinstance(request, InvalidCancel)
             # If the gateway found the request stale, validate it as stale here too. Otherwise a kill switch or safe
             # mode would replace the reason STALE_ORDER, which has higher precedence.
-            if self._market.rules.rejected_replace_reduces_order:
+            if self._market.rules.refused_replace_reduces_order:
                 stale = stale or reject.reason is RejectReason.STALE_ORDER
             reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
         if isinstance(request, InvalidOrder):
@@ -447,7 +447,7 @@ class OrderHandler:
         is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
-        if ids is None or target is None or is_duplicate or not self._market.rules.rejected_replace_reduces_order:
+        if ids is None or target is None or is_duplicate or not self._market.rules.refused_replace_reduces_order:
             return
         if not isinstance(request, ReplaceOrder | InvalidReplace) or not target.matches(request.symbol, request.side):
             return
@@ -468,7 +468,7 @@ class OrderHandler:
         category = REJECT_CATEGORIES[reject.reason]
         if category is not RejectCategory.STATE:
             return category is RejectCategory.LOAD
-        if not self._market.rules.replace_rejected_for_state_reduces_order or (terms := _find_terms(request)) is None:
+        if not self._market.rules.refuses_replace_for_state or (terms := _find_terms(request)) is None:
             return False
         # A replace that is also invalid in itself must leave its order unchanged. Some rejects, such as that for safe
         # mode, are decided before the replace's price, quantity and options are validated, so validate them now.

@@ -6,7 +6,7 @@ write. A log without that record follows the rules of release 1.0.
 
 Only the table `RuleHistory` knows which release made which change. Other code asks for a change by its name:
 
-    if market.rules.rejected_replace_reduces_order:
+    if market.rules.refused_replace_reduces_order:
 
 The changes cannot be selected one by one. The log has a single number, which stands for all the changes up to a
 release. docs/internals/decoder-versions.md says how to add one.
@@ -42,6 +42,10 @@ class RuleChange:
         is_included = rules >= self.since
         setattr(rules, self._name, is_included)  # cache the result, so that later reads skip this method
         return is_included
+
+    def __bool__(self) -> bool:
+        # Otherwise `if Rules.has_news:`, a slip of one letter, would turn the rule on for every old log.
+        raise TypeError(f"Rules.{self._name} is a row of the table; ask a venue's rules, as in `rules.{self._name}`")
 
     @property
     def since(self) -> "Rules":
@@ -227,7 +231,7 @@ class RuleHistory:
 
     # Release 1.4
 
-    waiting_sale_valued_at_later_bid = RuleChange("1.4")
+    waiting_sale_has_minimum_value = RuleChange("1.4")
     """The `max_notional` check assumes a minimum price for a sell order that waits for a trigger or an auction.
 
     That minimum is the stop price for a stop order, and the reference price for any other. Before, these orders were
@@ -247,7 +251,7 @@ class RuleHistory:
 
     # Release 1.5
 
-    rejected_replace_reduces_order = RuleChange("1.5")
+    refused_replace_reduces_order = RuleChange("1.5")
     """A cancel/replace that is rejected for time or load, such as a stale one, still reduces or cancels its order.
 
     Before, a rejected replace always left the order unchanged.
@@ -285,7 +289,7 @@ class RuleHistory:
 
     # Release 2.0
 
-    replace_rejected_for_state_reduces_order = RuleChange("2.0")
+    refuses_replace_for_state = RuleChange("2.0")
     """A cancel/replace that is rejected for the market's state or for a limit still reduces or cancels its order.
 
     Before, only a reject for time or load did so. Any other reject left the order unchanged.

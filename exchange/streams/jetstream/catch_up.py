@@ -62,7 +62,7 @@ class CatchUpPolicy(Protocol):
     needs_every_message: bool
     """Whether the fold must keep up with the log's end, and apply every message without skipping any."""
 
-    async def try_skip(self, *, is_forced: bool) -> bool:
+    async def search_index_if_due(self, *, is_forced: bool) -> bool:
         """Move the fold ahead to a later index entry, if the tailer may. Return whether the index was searched.
 
         `is_forced` means that retention has removed the fold's next message, so that skipping is the only way forward.
@@ -168,7 +168,7 @@ class CatchUp:
         while True:
             while self.needs_verifying:
                 await self._verify()
-            if await self.policy.try_skip(is_forced=False):
+            if await self.policy.search_index_if_due(is_forced=False):
                 continue  # start over, because a reconnect during the search calls for a new verification
             self.error = ""
             last = self.policy.apply_early()
@@ -185,7 +185,7 @@ class CatchUp:
         try:
             entries = await self._log.fetch_next(self._known.fold.sequence, last)
         except HistoryRemovedError:
-            if not await self.policy.try_skip(is_forced=True):
+            if not await self.policy.search_index_if_due(is_forced=True):
                 raise
         else:
             for entry in entries:
@@ -200,7 +200,7 @@ class CatchUp:
         except HistoryRemovedError:
             # Retention has removed the message, so it cannot be compared. That is fatal for a tailer of the whole log.
             # A filtered tailer has lost nothing unless a removed message belonged to one of its streams, and its next
-            # `try_skip` checks for that.
+            # `search_index_if_due` checks for that.
             if self.policy.needs_every_message:
                 raise
         self._verified_on = generation

@@ -87,10 +87,10 @@ class FilteredTailer:
     needs_every_message = False
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener, needs: StreamNeeds) -> None:
-        self._whole = LogTailer(connection, partition, listener, _SILENCE_S)
-        self.log = self._whole.log
-        self.known = self._whole.known
-        self._catch_up = self._whole.catch_up
+        self._log_tailer = LogTailer(connection, partition, listener, _SILENCE_S)
+        self.log = self._log_tailer.log
+        self.known = self._log_tailer.known
+        self._catch_up = self._log_tailer.catch_up
         self._catch_up.policy = self
         self._scope = _Scope.FOLLOWED_STREAMS
         self._connection = connection
@@ -105,11 +105,11 @@ class FilteredTailer:
     @property
     def reason(self) -> str:
         """The reason that the followed streams may be out of date, or ""."""
-        return self._whole.reason
+        return self._log_tailer.reason
 
     async def sync(self) -> None:
         """Wait until the fold has every message committed before this call. Raises ConnectionError or LogError."""
-        await self._whole.sync()
+        await self._log_tailer.sync()
 
     def can_read(self, stream: str) -> bool:
         """Return whether the fold is up to date for a stream, so that a read of the stream needs no `sync` first."""
@@ -134,14 +134,14 @@ class FilteredTailer:
                 # Sync before the streams count as followed. The fold never skips unseen records of a followed stream,
                 # so it would otherwise have to read all of their old records.
                 await self.sync()
-        if not self._whole.is_open:
+        if not self._log_tailer.is_open:
             await self.sync()
         for stream in streams:
             self.follow(stream)
 
     async def start_following_all(self) -> None:
         """Stop filtering, and receive the whole log from now on. Raises like `sync`."""
-        if self._scope is _Scope.FOLLOWED_STREAMS and self._whole.is_open:
+        if self._scope is _Scope.FOLLOWED_STREAMS and self._log_tailer.is_open:
             # Sync while the tailer still filters, so that the fold can skip ahead. A tailer of the whole log would have
             # to read every message that the fold lacks.
             await self.sync()
@@ -149,8 +149,8 @@ class FilteredTailer:
             self._scope = _Scope.WHOLE_LOG
             self._followed.drop_all()
             self._catch_up.drop_early()
-            self._catch_up.policy = self._whole
-            self._whole.subscribe()
+            self._catch_up.policy = self._log_tailer
+            self._log_tailer.subscribe()
 
     # --- live messages
 
@@ -160,7 +160,7 @@ class FilteredTailer:
         try:
             assert message.headers is not None
             live = LiveMessage(self.log.parse(message), stream, int(message.headers.get("Nats-Last-Sequence", 0)))
-            self._whole.probe.on_leader_heard()
+            self._log_tailer.probe.on_leader_heard()
             if not self._is_new(live):
                 # This sequence number has already been applied. Usually a catch-up has fetched the message first. But
                 # the log may also have been replaced by an older copy, so verify the log.
@@ -183,7 +183,7 @@ class FilteredTailer:
     # --- looking for a lost last message
 
     def _on_beat(self) -> None:
-        if self._scope is _Scope.WHOLE_LOG or not self._whole.is_open:
+        if self._scope is _Scope.WHOLE_LOG or not self._log_tailer.is_open:
             return
         now, needs = self._loop.time(), self._needs
         is_searching = self._loss_search is not None and not self._loss_search.done()
@@ -202,7 +202,7 @@ class FilteredTailer:
 
     # --- the policy of a catch-up
 
-    async def try_skip(self, *, is_forced: bool) -> bool:
+    async def search_index_if_due(self, *, is_forced: bool) -> bool:
         """Skip ahead, unless the index was searched only a moment ago. Return whether the index was searched."""
         is_due = is_forced or self._loop.time() >= self._catch_up.index_searched_at + _RECENT_SKIP_S
         if is_due:
@@ -233,7 +233,7 @@ class FilteredTailer:
 
     def _limit_lag(self) -> None:
         """Raise the catch-up's target if the fold is still far behind the log's end, as when no indexer works."""
-        info = self._whole.info
+        info = self._log_tailer.info
         last = max(self.known.latest_sequence, 0 if info is None else info.state.last_seq)
         self._catch_up.raise_target(last - _MAX_LAG_MESSAGES)
 

@@ -31,7 +31,7 @@ class FoldListener(Protocol):
 
 
 class KnownPartition:
-    """A partition's fold, and the streams that are ahead of it. Do not cache `fold`, because `skip_to` replaces it."""
+    """A partition's fold, and the streams that are ahead of it. Do not cache `fold`, because it can be replaced."""
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener) -> None:
         self.fold = PartitionFold(partition)

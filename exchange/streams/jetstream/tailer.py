@@ -106,7 +106,7 @@ class LogTailer:
 
     # --- the policy of a catch-up
 
-    async def try_skip(self, *, is_forced: bool) -> bool:
+    async def search_index_if_due(self, *, is_forced: bool) -> bool:
         """Never skip, because the listener must get every message."""
         return False
 

@@ -345,7 +345,7 @@ class Sequencer:
         if not self._progress_due:
             self._schedule_progress()
         if self.log.end - self._durable > self.limits.unsettled_tail_bytes and not self._full:
-            log.warning("publishers paused", limit="unsettled_tail_bytes", bytes_not_durable=self._bytes_not_durable)
+            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._bytes_not_durable)
             self._set_full(is_full=True)
 
     def mark_reconnected(self, process: str) -> None:
@@ -409,7 +409,7 @@ class Sequencer:
         if not self._progress_due:
             self._schedule_progress()
         if self._full and self._bytes_not_durable <= self.limits.unsettled_tail_bytes // 2:
-            log.info("publishers resumed", bytes_not_durable=self._bytes_not_durable)
+            log.info("publishers resumed", unsettled=self._bytes_not_durable)
             self._set_full(is_full=False)
 
     def _advance_durable_end(self) -> None:
@@ -462,7 +462,7 @@ class Sequencer:
     def _fail(self, error: OSError) -> None:
         """Stop appending after a log failure. Serve readers and status until the disk has free space, then exit."""
         self.failed = _reason(error)
-        log.error("log failed, appending stopped", reason=self.failed, bytes_not_durable=self._bytes_not_durable)
+        log.error("log failed, appending stopped", reason=self.failed, unsettled=self._bytes_not_durable)
         for peer in self.peers:
             peer.set_reading_paused(True)
         self._exit_when_space_is_free()

@@ -12,7 +12,7 @@ from exchange.records.ledger.trades import TradeExecuted
 from exchange.records.ledger.transactions import Status, Transaction
 from exchange.records.trading.user_stream import FeedHeartbeat, Fill
 from exchange.streams.api import StreamSample
-from gateway.transport.ledger_backpressure import BACKLOG_CHECK_MS, LedgerBackpressure
+from gateway.transport.ledger_backpressure import LEDGER_CHECK_MS, LedgerBackpressure
 from tests.kit.records import half
 
 MS = 1_000_000
@@ -120,7 +120,7 @@ class Model:
 
     def _take_in(self, number: int, second: Second) -> int:
         backpressure, now = self.gateways[number], self.step * STEP_MS * MS
-        if (self.step + number) % (BACKLOG_CHECK_MS // STEP_MS) == 0:
+        if (self.step + number) % (LEDGER_CHECK_MS // STEP_MS) == 0:
             backpressure.check(now)
             if backpressure.needs_sample(now) and self.is_readable:
                 self.samples += 1
@@ -219,9 +219,9 @@ def test_deposit_does_not_count_for_the_trades_that_a_slow_clearing_partitioner_
         backpressure.check(time)
     backpressure.on_sample(StreamSample(1, encode_transaction(8_000 * MS, True, forwarding_ms=2_000)), 10_000 * MS)
     backpressure.on_sample(StreamSample(2, encode_transaction(10_100 * MS, False)), 10_100 * MS)
-    assert backpressure.has_backlog
+    assert backpressure.has_many_unbooked_fills
     backpressure.on_sample(StreamSample(3, encode_transaction(12_000 * MS, False)), 12_000 * MS)
-    assert not backpressure.has_backlog
+    assert not backpressure.has_many_unbooked_fills
 
 
 def test_quiet_gateway_stops_asking_a_stopped_ledger() -> None:

@@ -28,3 +28,8 @@ def test_a_snapshot_keeps_the_number_of_a_later_release(create: type[Decoder]) -
     later.apply(0, "refdata", 0, 1, 1, encode(LimitSet(RULES, 99)))
     restored.restore(snapshot(later))
     assert snapshot(restored) == snapshot(later) != snapshot(latest)
+
+
+def test_a_row_of_the_table_cannot_be_mistaken_for_a_venues_answer() -> None:
+    with pytest.raises(TypeError, match=r"ask a venue's rules, as in `rules\.has_news`"):
+        bool(Rules.has_news)

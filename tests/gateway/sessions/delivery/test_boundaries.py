@@ -30,25 +30,25 @@ async def test_search_by_time_includes_a_report_of_that_very_time(running: Venue
     """A drop copy starts at the result, and never gets an earlier report."""
     await enter_orders(running, 4)
     reader, _ = create_reader(running)
-    (feed,) = reader.streams_of("ACME")
-    times = [decode_user_stream(payload).transact_time for payload in await reader.read(feed.name, 0, 4)]
-    assert [await reader.find_time(feed, time, 1) for time in times] == [0, 1, 2, 3]
-    assert [await reader.find_time(feed, time + 1, 1) for time in times] == [1, 2, 3, 4]
+    (stream,) = reader.streams_of("ACME")
+    times = [decode_user_stream(payload).transact_time for payload in await reader.read(stream.name, 0, 4)]
+    assert [await reader.find_time(stream, time, 1) for time in times] == [0, 1, 2, 3]
+    assert [await reader.find_time(stream, time + 1, 1) for time in times] == [1, 2, 3, 4]
 
 
 async def test_report_waits_while_its_cause_is_the_first_uncommitted_record(running: Venue) -> None:
     reader, levels = create_reader(running)
     assert levels.end("sym-1", 1) == 0  # this subscribes
     client = await enter_orders(running, 1)
-    (feed,) = reader.streams_of("ACME")
-    (report,) = map(decode_user_stream, await reader.read(feed.name, 0, 1))
+    (stream,) = reader.streams_of("ACME")
+    (report,) = map(decode_user_stream, await reader.read(stream.name, 0, 1))
     await until(lambda: levels.end("sym-1", 1))
     end = levels.end("sym-1", 1)
     committed, uncommitted = replace(report, cause=end - 1), replace(report, cause=end)
-    assert reader.committed_prefix(feed, [committed, uncommitted]) == [committed]
-    assert not reader.is_committed(feed)
+    assert reader.committed_prefix(stream, [committed, uncommitted]) == [committed]
+    assert not reader.is_committed(stream)
     await client.order("A1", "buy 10 ALFA 9.90")
-    await until(lambda: reader.is_committed(feed))
+    await until(lambda: reader.is_committed(stream))
 
 
 async def test_first_event_after_a_loss_is_no_possible_duplicate(running: Venue) -> None:
