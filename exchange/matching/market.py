@@ -231,7 +231,10 @@ class Market:
             instrument.set_rules(self.rules)
 
     def note_auction_ends(self) -> None:
-        """Add every instrument in an auction to `changed_bands`, so that a new end time of the auction is published."""
+        """Note that the end time of any running auction may have changed.
+
+        `changed_bands` tracks the ends of auctions as well as bands, so `publish_bands` will publish any change.
+        """
         self.changed_bands.update((it.symbol, None) for it in self.instruments.values() if it.auction is not None)
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:

@@ -96,7 +96,10 @@ class ReferencePrice:
         return self.last_trade_price or self.operator_price
 
     def set_operator_price(self, price: int | None, rules: Rules) -> None:
-        """Store a listing's `reference_price`. If it has changed, a trade must confirm it again."""
+        """Store the `reference_price` that the operator has set.
+
+        Under the rule `operator_price_moves_band`, a new price is the reference price until a trade confirms it.
+        """
         if price != self.operator_price and rules.operator_price_moves_band:
             self.confirmation = Confirmation.NOT_NEEDED if price is None else AWAITED
         self.operator_price = price

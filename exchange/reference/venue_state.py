@@ -105,7 +105,10 @@ class VenueState:
         The ledger may still remember references (idempotency keys) under these names.
         """
         self.unshared_submitters: set[str] = set()
-        """The `submitters` that have ever been without `shared_references`, and may have references of their own."""
+        """The `submitters` whose token has ever had the setting `shared_references` turned off.
+
+        The ledger may remember references that belong to such a token alone.
+        """
         self.token_owners: dict[str, str | None] = {}
         """The participant that last had each token name, even if it was revoked. None for an operator's token."""
         self.token_hashes: dict[str, str] = {}

@@ -346,7 +346,8 @@ class ReaderThread:
         self._address = address
         self._process = process
         self._workers: list[_Worker] = []
-        """The running worker, if any. The finalizer holds this list, because it must not refer to `self`."""
+        """The running worker, if any. It is in a list so that the finalizer can reach it without keeping `self` alive.
+        """
         weakref.finalize(self, _stop_workers, self._workers)
 
     def __reduce__(self) -> tuple[type["ReaderThread"], tuple[JetStreamAddress, str]]:

@@ -47,7 +47,8 @@ class LogBuilder:
             else:
                 placement = Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
                 fold.placements.append(placement)
-            # Only count the message, and do not apply it. No reader folds the messages below a floor.
+            # This run's message lies below the floor, where no reader folds. So give it a sequence number, but do not
+            # apply it to the fold.
             fold.sequence += 1
             data = encode_attempt(self._build_append(run))
             self._messages.append(SavedMessage(fold.sequence, run.sequencing_time, MessageKind.ATTEMPT, data))

@@ -51,7 +51,7 @@ _JAMMED_ROUNDS, _JAM_WINDOW_ROUNDS = 6, 15
 A link that is cut completely also looks jammed at first, but for fewer than _JAMMED_ROUNDS rounds.
 """
 _OVERDUE_ROUNDS = 3
-"""The number of rounds in the window in which a server must be overdue before its link can count as congested."""
+"""A link can count as congested only if its server was overdue in this many of the last _WINDOW_ROUNDS rounds."""
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
 """The consecutive failed test transfers that mark a link as congested, and the consecutive passes that clear it."""
 _CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1

@@ -28,7 +28,7 @@ from exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16
-"""How many records a cached cursor may be before the wanted record. If it is further, the index is searched instead.
+"""The greatest distance, in records, from a cached cursor to a wanted record. Beyond it, the index is searched.
 
 _NEAR_RECORDS applies near the end of the log. _NEAR_OLD_RECORDS applies further back, where each record on the way may
 cost a search of its own.
