@@ -1,15 +1,18 @@
-"""Fetches the messages that a tailer's fold lacks. Every lost message is recovered this way (decision 270).
+"""Fetches the log messages that a process has missed. Every lost message is recovered this way (decision 270).
+
+A *tailer* keeps a process's fold of one partition up to date. The NATS leader pushes each new message to the tailer, as
+a *live* message, but a live message can be lost. A *catch-up* fetches the missing messages from the log.
 
 The *target* is the sequence number that the fold must reach. Any code that learns of a missing message raises the
-target. One task then fetches batches until the fold has reached it. Live messages keep arriving meanwhile. A live
-message that cannot be applied yet is *early*. It waits in a queue, so that it need not be fetched too.
+target. One task then fetches batches until the fold has reached the target. Live messages keep arriving meanwhile. A
+live message that cannot be applied yet is *early*. It waits in a queue, so that it need not be fetched too.
 
 A fold is valid only for the log from which it was built. But the log can be replaced while a process is disconnected,
 for example by an old copy of the servers' disks. So after each reconnect, and after any other sign of a replacement,
 the task first *verifies* that the log still has the last message that was applied. Until then, every live message
 counts as early (architecture, rule 13).
 
-The whole and the filtered tailer both use this loop. They differ only in their `CatchUpPolicy`.
+`LogTailer` and `FilteredTailer` both use this loop. They differ only in their `CatchUpPolicy`.
 """
 
 import asyncio
@@ -27,9 +30,9 @@ from exchange.streams.jetstream.messages import NatsLogEntry
 
 RETRY_S = 0.1
 _EARLY_BYTES, ENTRY_BYTES = 8 * 1024 * 1024, 512
-"""The size limit of the queue of early messages, and the memory overhead that is counted for each message.
+"""The maximum bytes of live messages that may wait to be applied, and the overhead in bytes counted per message.
 
-Above the limit, the oldest messages are dropped from the queue, and are fetched instead.
+Above the maximum, the oldest waiting messages are dropped. They are fetched from the log later.
 """
 
 
@@ -37,18 +40,18 @@ class TailerState(Enum):
     """Whether a tailer's fold can be used. A tailer starts as OPENING, and then alternates between OPEN and PAUSED."""
 
     OPENING = auto()
-    """The fold is not valid yet. It has not reached the end that the log had when the tailer started."""
+    """The fold cannot be used yet, because the tailer is still reading the messages stored before it started."""
     OPEN = auto()
     """The fold is valid, and missing messages are fetched."""
     PAUSED = auto()
-    """The fold is valid, but nothing is fetched, so it grows out of date. The leader is still probed."""
+    """The fold is valid, but grows out of date. The tailer fetches no messages, and only polls the leader's status."""
 
 
 class LiveMessage(NamedTuple):
-    """A message that the leader has republished.
+    """A newly committed log message, which the NATS leader has pushed to this process.
 
-    `predecessor` is the sequence number of the stream's previous message. Only a filtered tailer sets `stream` and
-    `predecessor`.
+    `predecessor` is the sequence number of the previous message of the same `stream`. Only a `FilteredTailer` sets
+    these two fields.
     """
 
     entry: NatsLogEntry
@@ -57,29 +60,39 @@ class LiveMessage(NamedTuple):
 
 
 class CatchUpPolicy(Protocol):
-    """The decisions that a catch-up leaves to its tailer."""
+    """The steps of a catch-up that depend on whether the process reads the whole log or only some streams."""
 
     needs_every_message: bool
-    """Whether the fold must keep up with the log's end, and apply every message without skipping any."""
+    """Whether the fold must apply every message of the log. If False, it may skip the streams that are not needed."""
 
     async def search_index_if_due(self, *, is_forced: bool) -> bool:
-        """Move the fold ahead to a later index entry, if the tailer may. Return whether the index was searched.
+        """Skip unneeded messages by loading the fold from a later index entry. Return whether the index was searched.
 
-        `is_forced` means that retention has removed the fold's next message, so that skipping is the only way forward.
+        A tailer that needs every message never skips. `is_forced` means that retention has removed the fold's next
+        message, so that skipping is the only way forward.
         """
 
     def apply_early(self) -> int:
-        """Apply the early messages that can be applied now. Return the sequence number to fetch up to."""
+        """Apply the queued live messages that can be applied now.
+
+        Return the sequence number up to which the caller must fetch messages from the log.
+        """
 
 
 class CatchUp:
-    """Brings the fold of `known` to the target. Its owner must run `run_forever`."""
+    """Fetches missing messages from a partition's log, and applies them to `known.fold`.
+
+    It fetches until the fold has reached the sequence number `target`. The owner of this object must run `run_forever`.
+    """
 
     def __init__(
         self, connection: Connection, log: NatsLogReader, known: KnownPartition, policy: CatchUpPolicy
     ) -> None:
         self.policy = policy
-        """The current policy. It can change during any await, when a filtered tailer switches to the whole log."""
+        """Decides whether messages may be skipped, and how the queued live messages are applied.
+
+        Do not cache it across an await. A `FilteredTailer` replaces it when that tailer starts to read the whole log.
+        """
         self.state = TailerState.OPENING
         self.target = 0
         self.early: deque[LiveMessage] = deque()
@@ -91,41 +104,41 @@ class CatchUp:
         self._known = known
         self._early_bytes = 0
         self._verified_on = 0
-        """The number of the connection on which the log was last verified, or 0 if it must be verified again.
+        """The value of `Connection.generation` when `_verify` last checked the log, or 0 if a new check is needed.
 
-        Each reconnect increases `Connection.generation`, and so makes a new verification necessary.
+        Each reconnect increases the generation. The two values then differ, so the log is checked again.
         """
         self._is_due = asyncio.Event()
 
     @property
     def needs_verifying(self) -> bool:
-        """Whether the log may have been replaced, so that no live message may be applied."""
+        """Whether the log may have been replaced by another copy. If so, live messages wait until it is verified."""
         return not self._verified_on or self._verified_on != self._connection.generation
 
     def doubt_log(self) -> None:
-        """Note a sign that the log has been replaced. The next catch-up verifies it."""
+        """Make the next catch-up verify the log, because the log may have been replaced by another copy."""
         self._verified_on = 0
 
     def raise_target(self, sequence: int) -> None:
-        """Note that the fold must reach a sequence number. This alone starts no catch-up."""
+        """Record that the fold must reach at least the sequence number `sequence`. Do not start fetching yet."""
         if sequence > self.target:  # cheaper than `max`, and this runs for every live message
             self.target = sequence
 
     def start(self) -> None:
-        """Start a catch-up, unless one is running."""
+        """Wake the task that fetches missing messages, unless it is already at work."""
         self._is_due.set()
 
     def start_if_behind(self, sequence: int) -> None:
-        """Raise the target, and start a catch-up if there is anything to fetch or to verify."""
+        """Record that the fold must reach `sequence`. Start a catch-up if the fold is behind or the log unverified."""
         self.raise_target(sequence)
         is_behind = self.needs_verifying or self._known.fold.sequence < self.target
         if is_behind and self.state is not TailerState.PAUSED:
             self.start()
 
-    # --- early messages
+    # --- early messages: live messages that cannot be applied yet
 
     def keep_early(self, live: LiveMessage) -> None:
-        """Queue a message that cannot be applied yet, and start a catch-up."""
+        """Queue a live message that cannot be applied yet, and start to fetch the messages that come before it."""
         self.early.append(live)
         self._early_bytes += live.entry.size + ENTRY_BYTES
         while self._early_bytes > _EARLY_BYTES:
@@ -133,19 +146,19 @@ class CatchUp:
         self.start()
 
     def take_early(self) -> LiveMessage:
-        """Remove and return the oldest early message."""
+        """Remove and return the oldest of the live messages that are waiting to be applied."""
         self._early_bytes -= self.early[0].entry.size + ENTRY_BYTES
         return self.early.popleft()
 
     def drop_early(self) -> None:
-        """Forget all early messages."""
+        """Discard all live messages that are waiting to be applied."""
         self.early.clear()
         self._early_bytes = 0
 
     # --- the task
 
     async def run_forever(self) -> None:
-        """Catch up whenever that is due, and retry after a failed read. Raises LogError."""
+        """Fetch the missing messages each time that `start` is called. Retry after a failed read. Raises LogError."""
         while True:
             await self._is_due.wait()
             try:
@@ -162,14 +175,17 @@ class CatchUp:
         if self.state is TailerState.OPENING and not known.fold.sequence:
             known.fold = await self._log.find_fold()
             self.index_searched_at = asyncio.get_running_loop().time()
-        # The tailer counts as open once it reaches the target as it is at this point. The target keeps rising on a busy
-        # log, so a slow reader might never reach the latest target.
+        # Remember the sequence number that the fold must reach as of now. Once the fold gets there, the tailer becomes
+        # OPEN. `self.target` cannot serve for this: it keeps rising on a busy log, so a slow reader might never reach
+        # it.
         first_target = self.target
         while True:
             while self.needs_verifying:
                 await self._verify()
             if await self.policy.search_index_if_due(is_forced=False):
-                continue  # start over, because a reconnect during the search calls for a new verification
+                # Start over. The connection may have failed over during the search, and the log must then be verified
+                # again.
+                continue
             self.error = ""
             last = self.policy.apply_early()
             if known.fold.sequence >= first_target:
@@ -181,7 +197,7 @@ class CatchUp:
             await self._fetch_next(last)
 
     async def _fetch_next(self, last: int) -> None:
-        """Apply the next batch of messages, up to the sequence number `last`."""
+        """Fetch the next batch of messages, up to the sequence number `last` at most, and apply it to the fold."""
         try:
             entries = await self._log.fetch_next(self._known.fold.sequence, last)
         except HistoryRemovedError:
@@ -192,15 +208,15 @@ class CatchUp:
                 self._known.apply(entry)
 
     async def _verify(self) -> None:
-        """Raise LogError unless the log still has the latest message that has been applied."""
+        """Check that the log has not been replaced: it must still have the last applied message. Raises LogError."""
         generation = self._connection.generation
         sequence, clock = self._known.ahead.find_latest(self._known.fold)
         try:
             await self._log.verify(sequence, clock.reading)
         except HistoryRemovedError:
-            # Retention has removed the message, so it cannot be compared. That is fatal for a tailer of the whole log.
-            # A filtered tailer has lost nothing unless a removed message belonged to one of its streams, and its next
-            # `search_index_if_due` checks for that.
+            # Retention has removed the last applied message, so the log cannot be checked. That is fatal if the process
+            # needs every message. If it needs only some streams, carry on: the removed messages may all belong to other
+            # streams. The next `search_index_if_due` raises an error if they do not.
             if self.policy.needs_every_message:
                 raise
         self._verified_on = generation

@@ -1,10 +1,13 @@
-"""The JetStream engine's `StreamClient`: one connection, a fold of each partition in use, and claims (decision 20).
+"""The `StreamClient` through which a process reads and writes streams on the JetStream engine (decision 20).
 
-Before it claims a stream, a client *probes* the current owner, to ask whether the stream is still in use. A probe is a
-core NATS request, which needs no leader. So a leader election does not make an owner look dead.
+A client has one NATS connection, and keeps a fold of each partition that it uses.
 
-A probe only decides whether a claim is attempted, and a wrong verdict is safe. The fold ignores every append that lacks
-the stream's highest fencing token.
+A client must *claim* a stream to become its single writer, or owner. Before it claims, it *probes* the current owner:
+it asks whether the stream is still in use. A probe is a core NATS request, which needs no JetStream leader. So a leader
+election does not make an owner look dead.
+
+A probe only decides whether a claim is attempted, and it is safe to mistake a live owner for dead. The claim increases
+the stream's fencing token, and the fold ignores the old owner's later appends.
 """
 
 import asyncio
@@ -47,20 +50,30 @@ from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
 
 _LINGER_S = 2.0
-"""How long `close` waits for staged records to become durable."""
+"""The maximum seconds that `close` waits for buffered records to become durable and for streams to be released."""
 _PROBE_TIMEOUT_S = 0.5
 _SAMPLE_TIMEOUT_S, _SAMPLE_SENDS = 3.0, 12
-"""The timeout of a sample, and how often its request is sent. Each send goes to a random server, which may be down."""
+"""The timeout of `sample_stream` in seconds, and the number of times that it may send its request.
+
+The request needs retries because each send goes to a random server, which may be down.
+"""
 _DRAIN_TIMEOUT_S = 0.25
-"""How long the owner of a released stream delays its answer to a probe, so that its last records can become durable."""
+"""The maximum seconds that this process delays its reply when asked whether it still uses a stream.
+
+It delays only if it has released the stream, so that the stream's last records can become durable first.
+"""
 _SILENCE_GAP_S = 5.0
-"""The longest time between two unanswered probes of an owner for which its silence still counts as continuous."""
+"""The seconds after which an unanswered probe of a stream's owner is forgotten.
+
+A stream can be taken from an owner that answers no probe for a grace period. If nobody has probed the owner for this
+long, the grace period starts again.
+"""
 _HELD, _FREE = b"held", b"free"
 log = logger()
 
 
 class _Partition:
-    """A client's readers and writers of one partition, which share one tailer."""
+    """A client's subscriptions and publications in one partition, and the tailer that reads the log for them all."""
 
     def __init__(self, connection: Connection, name: str, limits: StreamLimits) -> None:
         self.name = name
@@ -71,7 +84,10 @@ class _Partition:
         self._connection = connection
         self._deliveries: list[asyncio.Task[None]] = []
         self._unshared: list[JetStreamPublication] = []
-        """The replicas' publications that are not open yet. The task `_share_all` runs while this list is not empty."""
+        """The publications that wait to be opened for writing by a replica.
+
+        The task `_share_all` opens them, and runs for as long as this list is not empty.
+        """
 
     @property
     def reason(self) -> str:
@@ -82,10 +98,10 @@ class _Partition:
         return [stream for subscription in self.subscriptions for stream in subscription.followed]
 
     def list_written_streams(self) -> list[str]:
-        """Return the streams that this process still writes.
+        """Return the streams that this process still writes, and whose messages it must therefore keep receiving.
 
-        A released stream is left out once its records are durable. Otherwise a gateway would keep following every
-        session that it has ever served.
+        A released stream is left out once its records are durable. Otherwise a gateway would keep receiving the
+        messages of every session that it has ever served.
         """
         publications = self.outbox.publications.values()
         return [it.name for it in publications if not it.lost and (it.retained_bytes or not it.is_released)]
@@ -103,15 +119,15 @@ class _Partition:
             task.cancel()
 
     def share(self, publication: JetStreamPublication) -> None:
-        """Open a replica's publication in the background."""
+        """Open a publication in the background, for a stream that two replicas write and no single process owns."""
         self._unshared.append(publication)
         if len(self._unshared) == 1:
             self._connection.spawn(self._share_all())
 
     async def _share_all(self) -> None:
-        """Open the pending publications, a limited number at a time.
+        """Open the replicas' waiting publications, at most ROUND_STREAMS at a time.
 
-        The limit is needed because one news item can open a stream for every member.
+        The limit is needed because very many can be waiting: one news item can open a stream for every member.
         """
         while publications := self._unshared[:ROUND_STREAMS]:
             await retry_until_connected(partial(self.tailer.start_following, [each.name for each in publications]))
@@ -119,9 +135,10 @@ class _Partition:
             self._unshared[: len(publications)] = [each for each in publications if not each.is_open]
 
     async def _share_round(self, publications: Sequence[JetStreamPublication]) -> None:
-        """Send a `Share` for each stream that needs one, and open each publication once the fold shows it as shared.
+        """Mark each publication's stream as written by replicas, and then open the publication.
 
-        Stop at the first stream whose `Share` times out. The caller retries the rest.
+        A `Share` message in the log marks a stream. If a `Share` does not appear in the log in time, stop at that
+        publication. The caller retries the publications that are not open.
         """
         for publication in publications:
             if not self._is_shared(publication.name):
@@ -134,7 +151,7 @@ class _Partition:
             self.tailer.known.wake_waiters()
 
     def _is_shared(self, stream: str) -> bool:
-        """Return whether a stream is open to replicas. Raises StreamClientError if a single writer has claimed it."""
+        """Return whether a stream is marked as written by replicas. Raises StreamClientError if it was ever claimed."""
         state = self.tailer.known.state_of(stream)
         if state.fencing_token:
             raise StreamClientError(f"{self.name} {stream} has a single writer and cannot have replicas")
@@ -154,10 +171,10 @@ class _Partition:
 
 
 class JetStreamClient:
-    """Connects one process to all partitions of a venue. `StreamClient` documents the methods.
+    """Reads and writes a venue's streams on JetStream, for one process. `StreamClient` documents the methods.
 
-    The NATS server checks read permissions only per partition. The client therefore checks `access` per stream itself,
-    so that a process behaves the same on both engines.
+    The NATS server checks read permissions only per partition. The client therefore checks `access` for each stream
+    itself, so that a process has the same permissions as on the local engine.
     """
 
     def __init__(self, address: JetStreamAddress, process: str, access: Iterable[Access], limits: StreamLimits) -> None:
@@ -180,11 +197,11 @@ class JetStreamClient:
         return self._connection.reason or next(filter(None, (each.reason for each in self._partitions.values())), "")
 
     def start(self) -> None:
-        """Connect, and fail over whenever the connection is lost."""
+        """Connect to a NATS server in the background, and fail over whenever the connection is lost."""
         self._connection.start()
 
     async def close(self) -> None:
-        """Wait briefly for the staged records to become durable, release all streams and disconnect."""
+        """Wait briefly for the buffered records to become durable, give up ownership of all streams and disconnect."""
         if self._connection.connected:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LINGER_S):
@@ -198,8 +215,8 @@ class JetStreamClient:
         known, identity = partition.tailer.known, self._ownership.identity
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
             await known.wait_for_change()
-        # Look for owned streams in the fold too, and not only among the publications. If a task was cancelled while it
-        # claimed a stream, the claim may still have succeeded, although no publication was created.
+        # Release every stream that this client owns, even if it has no publication. That happens when a task is
+        # cancelled while it claims a stream: the claim can still succeed, and only the fold shows it.
         names = dict.fromkeys((*partition.outbox.publications, *known.fold.streams))
         owned = [name for name in names if known.state_of(name).owner == identity]
         for name in owned:
@@ -212,7 +229,7 @@ class JetStreamClient:
         self._connection.fail(error)
 
     def epoch(self, partition: str) -> Epoch | None:
-        """Return the only epoch, or None before the first connection."""
+        """Return the epoch, which is always 1 on JetStream, or None before the first connection."""
         return EPOCH if self._connection.generation else None
 
     def _partition(self, name: str) -> _Partition:
@@ -248,10 +265,10 @@ class JetStreamClient:
         partition.tailer.known.wake_waiters()
 
     async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
-        """Claim a stream, and retry until its owner has released it or is gone.
+        """Become a stream's owner. If it has another owner, retry until that owner has released it or is gone.
 
-        The wait is logged as a warning, unless `takes_turns` is set. `takes_turns` means that waiting is routine,
-        because several processes write the stream one after the other, as the nodes do at start-up.
+        Having to wait is logged as a warning, unless `takes_turns` is set. Set it for a stream that several processes
+        write one after the other, as the nodes do at start-up, so that waiting is routine.
         """
         report, logged = log.info if takes_turns else log.warning, ""
         while True:
@@ -276,9 +293,10 @@ class JetStreamClient:
         is_wanted: bool = False,
         preempts: bool = False,
     ) -> JetStreamPublication:
-        """Take ownership of a stream.
+        """Become the single writer of a stream, and return its publication. Raises ClaimRejectedError.
 
-        With `is_wanted`, take it over from an owner that does not answer. With `preempts`, take it over from any owner.
+        With `is_wanted`, take the stream even from an owner that has stopped answering. With `preempts`, take it from
+        any owner.
         """
         opened = self._partition(partition)
         self._check_may_write(opened, stream)
@@ -334,7 +352,7 @@ class JetStreamClient:
         return subscription
 
     def leave_replica_group(self, handler: SubscriptionHandler) -> None:
-        """Do nothing: this engine serves every replica at once."""
+        """Do nothing. JetStream sends records to all replicas at the same time, so it has no replica groups."""
 
     async def read_stream(
         self, partition: str, stream: str, first: StreamPosition, max_records: int | None = None
@@ -348,13 +366,17 @@ class JetStreamClient:
         if first >= known.fold.end_of(stream):
             return StreamBatch([], is_last=True)
         payloads = await opened.stream_reader.read(known.fold, stream, first, max_records)
-        # Cut the batch off at the stream's end in the fold. The server may have returned newer records, and a caller
-        # must not get a record from this method before its subscription has received that record.
+        # Drop any records beyond the stream's end as this process knows it. The server may have returned newer records,
+        # which the process's subscriptions have not received yet. A caller must not see a record here before its
+        # subscription does.
         end = known.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
-        """Return the last record of the stream's latest message. It bypasses the fold, so it may be a duplicate."""
+        """Fetch a stream's latest message from any server, and return the last record in it.
+
+        The message is not checked by the fold, so the record may be a duplicate of an older one.
+        """
         self._check_may_read(partition, (stream,))
         subject = self._connection.subjects.sample(partition, stream)
         (reply,) = await self._connection.request_many(subject, b"", _SAMPLE_TIMEOUT_S, lambda _: True, _SAMPLE_SENDS)
@@ -378,7 +400,10 @@ class JetStreamClient:
         return PartitionState(EPOCH, fold.end, fold.end, ends, ends)
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
-        """Return the ends of some streams. The client follows these streams for as long as the caller keeps polling."""
+        """Return the ends of those `streams` that have records.
+
+        The client stays subscribed to these streams while the caller keeps polling, so later calls are cheap.
+        """
         self._check_may_see_ends(partition, streams)
         tailer = self._partition(partition).tailer
         await tailer.start_following(streams)
@@ -404,16 +429,17 @@ class _Probe(msgspec.Struct, array_like=True):
 
 
 class _Silence(NamedTuple):
-    """The monotonic times of the first and the last of a series of unanswered probes."""
+    """A period in which a stream's owner answered no probe: the times at which the first and last probe were sent."""
 
     first: MonotonicSeconds
     last: MonotonicSeconds
 
 
 class Ownership:
-    """Makes one client's claims, and answers other clients' probes.
+    """Claims streams for one client, and answers other clients that ask whether it still uses a stream.
 
-    `find_publication(partition, stream)` returns the client's current publication of a stream.
+    Such a question is a *probe*. `find_publication(partition, stream)` returns the client's current publication of a
+    stream, if it has one.
     """
 
     def __init__(
@@ -441,8 +467,8 @@ class Ownership:
     ) -> StreamFold:
         """Make this client a stream's owner, and return the stream's state. Raises ClaimRejectedError.
 
-        The caller must open its publication before it next awaits. Otherwise this client could answer another process's
-        probe meanwhile, find no open publication, and report the stream as free.
+        The caller must open its publication before its next `await`. During an `await`, another process may ask whether
+        the stream is in use. Without an open publication, this client would answer that the stream is free.
         """
         key = tailer.log.partition, stream
         while key in self._claiming:  # noqa: ASYNC110 - concurrent claims of one stream are rare
@@ -476,9 +502,14 @@ class Ownership:
         return state
 
     async def _check_owner_is_gone(self, owner: tuple[str, str], probe: _Probe) -> None:
-        """Raise ClaimRejectedError unless the owner has released the stream, or has been silent for long enough."""
+        """Ask a stream's owner whether it still uses the stream. Raise ClaimRejectedError to stop the claim.
+
+        The claim may proceed if the owner has released the stream. With `probe.is_wanted`, it may also proceed once the
+        owner has not answered for the grace period.
+        """
         process = owner[0]
-        # Probe only while connected. Otherwise this client's own outage would be counted as silence of the owner.
+        # Wait for a connection before asking. Otherwise this client's own outage would look as if the owner did not
+        # answer.
         while not self._connection.connected:  # noqa: ASYNC110 - the connection has no event to wait for
             await asyncio.sleep(RETRY_S)
         subject, sent_at = self._connection.subjects.owner(*owner), time.monotonic()
@@ -486,8 +517,8 @@ class Ownership:
         try:
             answer = await self._connection.request(subject, msgspec.msgpack.encode(probe), _PROBE_TIMEOUT_S)
         except NoRespondersError:
-            # Nothing listens for the owner's probes. If the owner has this process's name, it was an earlier run of
-            # this process and has exited, so the stream is free at once.
+            # NATS reports that the owner is not connected. If the owner has the same name as this process, it was an
+            # earlier run of this process, and has exited. The stream can then be claimed without a grace period.
             if process == self._connection.process:
                 return
         except ConnectionError:
@@ -501,7 +532,7 @@ class Ownership:
             raise ClaimRejectedError(ClaimRejectReason.RETURNING, f"{described}, which does not answer")
 
     def _extend_silence(self, owner: tuple[str, str], probed_at: MonotonicSeconds) -> float:
-        """Record an unanswered probe, and return for how many seconds the owner has not been answering."""
+        """Record that a stream's owner did not answer a probe. Return how many seconds it has been silent."""
         self._silences = {each: old for each, old in self._silences.items() if probed_at - old.last <= _SILENCE_GAP_S}
         first = self._silences[owner].first if owner in self._silences else probed_at
         self._silences[owner] = _Silence(first, probed_at)

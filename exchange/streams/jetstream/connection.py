@@ -1,8 +1,10 @@
-"""A process's connection to a NATS cluster, which fails over between its servers.
+"""A process's connection to a NATS cluster. It uses one server at a time, and fails over to another when needed.
 
 This module replaces the reconnect logic of nats-py. That logic waits for the send buffer to drain, and so hangs on a
-paused server. Messages that are in flight during a failover are lost. Every user of the connection detects such a loss
-and retries.
+paused server.
+
+Messages that are in flight during a failover are lost. All code that uses the connection must detect such a loss and
+retry.
 """
 
 import asyncio
@@ -38,22 +40,24 @@ from exchange.telemetry.log import logger
 
 _RETRY_S = 0.1
 _BEAT_S = 0.5
-"""The interval of the *beat*, the timer that runs the periodic checks of all logs.
+"""The interval, in seconds, of the timer that runs the periodic checks in `Connection.on_beat`.
 
-The checks share one timer, because waking the process costs more than a check.
+The checks of all logs share this one timer, because waking the process costs more than a check.
 """
 _REVIEW_PAUSE_S = 1.0
-"""The least time between two searches for a better server."""
+"""The minimum seconds between two searches for a better NATS server to connect to."""
 _QUIET_S = 5.0
-"""The interval at which the connection looks for a better server even though no request has failed.
+"""The seconds between routine searches for a better NATS server, which run even though no request has failed.
 
-It does so only if nothing has arrived during the interval, or if its current server is not its first choice.
+A routine search runs only if no message has arrived in this time, or if the process is not connected to its preferred
+server.
 """
 _PENDING_BYTES = 64 * 1024 * 1024
-"""The most received bytes that may be queued for one subscription's handler. Further messages are dropped."""
+"""The maximum bytes of incoming messages that may wait for one subscription's handler. Any more are dropped."""
 log = logger()
-# Suppress a warning that asyncio would print at every disconnect, because nats-py upgrades to TLS without telling its
-# stream protocol. The warning can be recognized only by its text.
+# Suppress a harmless warning that asyncio would print at every disconnect. Its cause is that nats-py upgrades the
+# socket to TLS without telling asyncio's stream protocol. The filter matches the text, because nothing else identifies
+# the warning.
 logging.getLogger("asyncio").addFilter(lambda record: "eof_received() has no effect" not in record.getMessage())
 
 Headers = dict[str, str] | None
@@ -65,16 +69,16 @@ class NoRespondersError(ConnectionRefusedError):
 
 
 class _NoReplyError(ConnectionError):
-    """The replies to a request were not complete in time."""
+    """A request timed out before its last reply arrived."""
 
 
 class _Request:
-    """Collects the replies to one request, up to the one for which `is_last` is true."""
+    """Collects the replies to one request. A request can have many, and `is_last` recognizes the final reply."""
 
     def __init__(self, is_last: Callable[[Msg], bool]) -> None:
         self.is_last = is_last
         self.replies: list[Msg] = []
-        """The replies so far. If the request was sent more than once, they all belong to the first answered send."""
+        """The replies so far. After retries, only the replies to the first send that was answered are kept."""
         self.answered_at: MonotonicSeconds = 0.0
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """Resolves to True when the last reply has arrived, or to False if the connection is lost."""
@@ -89,23 +93,26 @@ class _TraceStep(msgspec.Struct):
 
 
 class _TraceEvent(msgspec.Struct):
-    """What one server did with a traced message."""
+    """A NATS server's report of what it did with a message. Servers send it if the message asks to be traced."""
 
     server: _TracedServer
     events: list[_TraceStep] = []
 
 
 def _find_final_server(message: Msg) -> str | None:
-    """Return the server that sent a trace event, or None if that server only forwarded the traced message."""
+    """Return the name of the server that sent a trace report, or None if it passed the traced message on elsewhere."""
     event = msgspec.json.decode(message.data, type=_TraceEvent)
     return None if any(step.type == "eg" for step in event.events) else event.server.name
 
 
 class Connection:
-    """Connects as the NATS user `process`. `instance` distinguishes this connection from all others of that user.
+    """A connection to one server of the NATS cluster at `address`, with automatic failover.
 
-    It moves to another server when nothing has arrived for `silence_s`.
-    `failed` completes with a StreamClientError if a server is too old, or rejects the user or one of its subjects.
+    `process` is the name of this process, and also the user name with which it logs in to NATS. The random ID
+    `instance` tells this connection apart from others with the same user name.
+
+    The connection fails over if nothing has arrived for `silence_s` seconds. The future `failed` gets a
+    StreamClientError if a server's version is too old, or if a server rejects the login or denies access to a subject.
     """
 
     def __init__(self, address: JetStreamAddress, process: str, silence_s: int = 2) -> None:
@@ -119,16 +126,16 @@ class Connection:
         self.is_cluster_unreachable = False
         """Whether every server has been tried without success since the last connection."""
         self.generation = 0
-        """The number of connections made so far."""
+        """The number of times that this object has connected to a server. It increases with each reconnect."""
         self.max_payload = 0
         """The server's limit on the size of a message, in bytes."""
         self.inbox = f"{self.subjects.inbox(process)}.{self.instance}"
         """The prefix of this connection's reply subjects."""
         self.on_beat: list[Callable[[], None]] = []
-        """The callbacks that run at each beat, which is twice a second."""
+        """The callbacks for periodic checks. One timer calls them all, twice a second."""
         self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
         self._changed_subjects: set[str] = set()
-        """The subjects whose handler was added or removed, and whose subscription at the server is not updated yet."""
+        """The subjects for which a subscribe or unsubscribe has yet to be sent to the server."""
         self._requests: dict[str, _Request] = {}
         self._request_ids = itertools.count()
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
@@ -139,13 +146,13 @@ class Connection:
         self._link: ServerLink | None = None
         self._is_doubted = asyncio.Event()
         self._better: ServerLink | None = None
-        """The server to which the connection is about to move."""
+        """An open connection to a better server, which is about to replace the current connection."""
         self._closing = False
         self._connecting: asyncio.Task[None] | None = None
 
     @property
     def connected(self) -> bool:
-        """Whether a server is connected. It may not have a quorum."""
+        """Whether the process is connected to a NATS server. That server may still be cut off from the cluster."""
         return not self.reason
 
     @property
@@ -154,16 +161,16 @@ class Connection:
         return self._closing or self.failed.done()
 
     def find_server_failure(self, url: str) -> str | None:
-        """Return why connecting to the server at `url` failed, or None unless all servers are unreachable."""
+        """Return why the server at `url` could not be reached. Return None unless every server is unreachable."""
         return self._chooser.failures.get(url) if self.is_cluster_unreachable and not self.is_stopped else None
 
     def start(self) -> None:
-        """Connect, and fail over whenever the connection is lost."""
+        """Connect to a NATS server in the background, and fail over whenever the connection is lost."""
         self._connecting = self.spawn(self._stay_connected())
         self.spawn(self._beat_forever())
 
     async def close(self) -> None:
-        """Send the queued messages, cancel the tasks of `spawn` and disconnect."""
+        """Flush the queued messages, cancel the tasks that were started with `spawn`, and disconnect."""
         self._closing = True
         self._has_work.set()
         if self._connecting is not None and self.connected:
@@ -180,7 +187,7 @@ class Connection:
             self.failed.exception()
 
     def fail(self, error: BaseException) -> None:
-        """Complete `failed` with an error, and stop all work."""
+        """Report a fatal error through the future `failed`, and cancel all tasks of this connection."""
         if not self.failed.done():
             self.failed.set_exception(error)
         self.reason = reason_of(error)
@@ -188,7 +195,7 @@ class Connection:
             task.cancel()
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run a task until the connection is closed. Its exception fails the connection."""
+        """Start a task that is cancelled when the connection closes. An exception in the task fails the connection."""
         task = spawn(work, self._on_task_failure)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -196,19 +203,22 @@ class Connection:
 
     def _on_task_failure(self, error: Exception) -> None:
         if is_unexpected(error):
-            log_failure(error)  # log it here, because the connection's user may never await `failed`
+            log_failure(error)  # Log the error here, because it would be lost if nobody awaits the future `failed`.
         self.fail(error)
 
     # --- messages
 
     def publish(self, subject: str, payload: bytes, reply: str = "", headers: Headers = None) -> None:
-        """Queue a message. It is dropped if there is no connection. The caller must bound what it has in flight."""
+        """Queue a message for sending, or drop it if there is no connection.
+
+        The queue has no size limit, so the caller must limit the number of its messages in flight.
+        """
         if not self.reason:
             self._outgoing.append((subject, payload, reply, headers))
             self._has_work.set()
 
     def subscribe(self, subject: str, handler: MessageHandler) -> None:
-        """Pass the messages on a subject to `handler`, on this and every later connection."""
+        """Subscribe `handler` to a NATS subject. The subscription is renewed after each reconnect."""
         self._handlers[subject] = handler
         self._changed_subjects.add(subject)
         self._has_work.set()
@@ -220,7 +230,7 @@ class Connection:
         self._has_work.set()
 
     def serve(self, subject: str, answer: Callable[[bytes], Awaitable[bytes]]) -> None:
-        """Answer the requests on a subject, concurrently."""
+        """Reply to each request on `subject` with the result of `answer`. Each request is handled in its own task."""
 
         async def respond(request: Msg) -> None:
             self.publish(request.reply, await answer(request.data))
@@ -232,7 +242,7 @@ class Connection:
         self.subscribe(subject, on_request)
 
     async def request(self, subject: str, payload: bytes, timeout_s: float, headers: Headers = None) -> bytes:
-        """Return the reply to a request. Raises ConnectionError if there is none in time."""
+        """Send a request, and return its reply. Raises ConnectionError if no reply arrives in time."""
         (reply,) = await self.request_many(subject, payload, timeout_s, lambda _: True, headers=headers)
         return reply.data
 
@@ -245,13 +255,14 @@ class Connection:
         max_sends: int = 1,
         headers: Headers = None,
     ) -> list[Msg]:
-        """Send a request, and return its replies up to the one for which `is_last` is true.
+        """Send a request that may have several replies, and return them all. `is_last` recognizes the final reply.
 
-        Raises ConnectionError after `timeout_s` without a reply. The timeout does not run while replies are arriving,
-        or while they may be queued behind other incoming messages.
+        Raises ConnectionError after `timeout_s` without a reply. The timeout is extended while replies are still
+        arriving, or while they may be queued behind other incoming messages.
 
-        A request that seems lost is sent again, about `max_sends` times in all. If `payload` is a function, it is
-        called for each send, with the number by which to divide the batch size. A retry thus asks for a smaller batch.
+        A request without a reply is retried, for about `max_sends` sends in all. `payload` may be a function that
+        builds the request for each send. Its argument is a divisor for the requested batch size. The divisor doubles
+        after each unanswered send, so a retry asks for a smaller batch.
         """
         if self.reason:
             raise ConnectionError(self.reason)
@@ -284,7 +295,7 @@ class Connection:
         return request.replies
 
     async def _wait_for_replies(self, request: _Request, silence_s: float) -> None:
-        """Wait until a request is complete, or the server has sent no reply to it for `silence_s`."""
+        """Wait for the last reply to a request. Give up once no further reply has arrived for `silence_s`."""
         while not request.complete.done():
             with suppress(TimeoutError):
                 async with limit_time(silence_s, lambda: len(request.replies)):
@@ -299,10 +310,10 @@ class Connection:
     async def request_traced(
         self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
     ) -> tuple[str, list[Msg]]:
-        """Send a request to the NATS servers' own API. Return the name of the server that received it, and the replies.
+        """Send a request that any NATS server may answer. Return the name of the server that got it, and the replies.
 
-        The list of replies is empty if that server did not send them all in time. Raises ConnectionError if no server
-        received the request.
+        NATS message tracing reveals the server's name, even if that server does not reply. The list of replies is empty
+        if they did not all arrive in time. Raises ConnectionError if no server got the request.
         """
         trace = _Request(lambda event: _find_final_server(event) is not None)
         inbox, replies = f"{self.inbox}.{next(self._request_ids)}", []
@@ -337,7 +348,7 @@ class Connection:
                 callback()
 
     def doubt_server(self) -> None:
-        """Report a failed request. This starts a search for a better server, in case the current one is the cause."""
+        """Start a search for a better server. Call this after a failed request, which the server may have caused."""
         self._is_doubted.set()
 
     async def _stay_connected(self) -> None:
@@ -356,8 +367,8 @@ class Connection:
                 await asyncio.sleep(_RETRY_S)
                 continue
             if lost is not None:
-                # A reconnect takes the first server that accepts, even one that is cut off from the leaders. So look
-                # for a better server right away.
+                # Look for a better server right after a reconnect. The reconnect took the first server that accepted
+                # it, and that server may be cut off from the partitions' leaders.
                 self.doubt_server()
             self.is_cluster_unreachable, lost, logged = False, link.url, ""
             try:
@@ -366,7 +377,7 @@ class Connection:
                 await link.close()
 
     async def _use(self, link: ServerLink) -> None:
-        """Send through a connected server until it is lost, or a better one has been found."""
+        """Use `link` for all traffic, until it disconnects or a better server has been found."""
         self._link, client = link, link.client
         self.reason, self.max_payload = "", client.max_payload
         self.generation += 1
@@ -375,8 +386,8 @@ class Connection:
         if len(self.address.servers) > 1:
             tasks.append(self.spawn(self._review_server(link)))
         try:
-            # Poll `is_connected`. If the connection is lost while the send buffer cannot drain, nats-py calls no
-            # callback.
+            # Detect a disconnect by polling `is_connected`. A callback would not be reliable: nats-py calls none if the
+            # connection is lost while its send buffer cannot drain.
             while client.is_connected and not any(task.done() for task in tasks):
                 await asyncio.wait(tasks, timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
                 link.note_progress()
@@ -392,10 +403,11 @@ class Connection:
             log.warning("NATS disconnected", reason=self.reason)
 
     async def _review_server(self, link: ServerLink) -> None:
-        """Keep looking for a better server than the current one. Return after storing one in `_better`.
+        """Keep looking for a better NATS server than the current one. Return after storing one in `_better`.
 
-        A process also moves back to its own node's server once that server works again. If the process stayed with
-        another node's server, a failure of that other node would interrupt the process.
+        A server is better if more partitions' leaders can be reached through it. In a tie, the server on the process's
+        own node wins. If the process stayed on another node's server, the failure of that other node would interrupt
+        it.
         """
         while not _is_cancelled():
             received = link.client.stats["in_msgs"]
@@ -444,7 +456,10 @@ class Connection:
 
 
 def _is_cancelled() -> bool:
-    """Return whether the current task has been cancelled. nats-py swallows the exception in several places."""
+    """Return whether the current task has been cancelled.
+
+    Callers must check this explicitly, because nats-py swallows CancelledError in several places.
+    """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
 

@@ -1,14 +1,16 @@
 """Chooses where a backup of a running cluster ends in each log, so that it contains no effect without its cause.
 
-The logs have different leaders, whose clocks may differ by more than the time from a cause to its effect. So the cut
-cannot be chosen by time. It relies on order instead: a cause is committed before its effect is written (architecture,
-rule 3). For example, suppose that the end of a user partition is read first, and the end of a symbol partition
-afterwards. The symbol partition's end then includes the trade behind every report below the user partition's end. The
-ends are therefore read in stages, against the flow of the records: journals and checkpoints first, orders last.
+These end points are the backup's *cut*. The cut cannot be chosen by time, because the logs have different leaders. The
+leaders' clocks may differ by more than the time from a cause to its effect.
+
+The cut relies on order instead: a cause is committed before its effect is written (architecture, rule 3). For example,
+suppose that the end of a user partition is read first, and the end of a symbol partition afterwards. For every report
+that the cut includes, it then also includes the trade that caused the report. So the ends are read in stages, effects
+before causes: journals and checkpoints first, orders last.
 
 Some records flow the other way. The ledger grants budgets to the matchers, an operator's command leads to records in
 any partition, and a session's claim on its journal leads to claims on its order streams. Such records are rare, and the
-stages take only a few milliseconds. If one is stored during the stages, the cut is discarded and taken again.
+stages take only a few milliseconds. If such a record is stored during the stages, the cut is discarded and taken again.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,29 +21,33 @@ from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
 
 _STAGES = (SESSION, COMMAND), (STATE,), (PartitionKind.USER,), (CLEARING,), (PartitionKind.SYMBOL,)
 READINGS = len(_STAGES) + 2
-"""How many times the ends of all logs are read: once before the stages, once in each stage, and once afterwards."""
+"""How many times a backup reads the ends of all logs: once for each of `_STAGES`, plus once before and once after."""
 
 Readings = Sequence[Mapping[str, int]]
-"""A list of readings, each with the last sequence number of every log. Successive readings do not overlap in time."""
+"""The ends of all logs, read several times in a row. Each reading maps a partition to its last sequence number.
+
+A reading starts only after the previous reading has finished.
+"""
 
 
 def _find_reading(partition: str) -> int:
-    """Return the index of the reading from which the cut takes a partition's end."""
+    """Return which of the successive readings of the logs' ends decides where `partition` ends in the backup."""
     kind = PartitionKind.of(partition)
     return next(index for index, stage in enumerate(_STAGES, 1) if partition in stage or kind in stage)
 
 
 def select_ends(readings: Readings) -> dict[str, int]:
-    """Return the last sequence number of each log in the cut."""
+    """Return, for each partition, the sequence number of the last message that the backup includes."""
     return {partition: readings[_find_reading(partition)][partition] for partition in readings[0]}
 
 
 @dataclass(frozen=True, slots=True)
 class Writers:
-    """Functions that say who writes a stream. Each takes the partition and the stream's name.
+    """Two functions that tell who writes a stream. Each takes a partition and a stream name.
 
-    `is_operator` returns whether operator commands write the stream. `find_input` returns the input partition of the
-    decoder that writes it, or None if no decoder does.
+    - `is_operator` returns whether the stream is written by operator commands.
+    - `find_input` applies to a stream that a decoder writes, and returns the partition that the decoder reads. For any
+      other stream, it returns None.
     """
 
     is_operator: Callable[[str, str], bool]
@@ -49,21 +55,24 @@ class Writers:
 
 
 def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: Writers) -> str:
-    """Check whether the cut may contain an effect without its cause. Return the offending stream, or "" if none.
+    """Check whether the backup might include an effect without its cause. Return the offending stream, or "" if none.
 
-    `entries` are the messages that the logs stored between the first reading and the last.
+    `readings` has the ends of all logs, read several times in a row. `entries` are the messages that the logs stored
+    between the first reading and the last.
     """
     for entry in entries:
         if not isinstance(attempt := entry.attempt, Append | Claim):
             continue
         partition, stream, own = attempt.partition, attempt.stream, _find_reading(attempt.partition)
         if entry.sequence > readings[own][partition]:
-            # The entry is outside the cut. If it is a claim on a journal or an operator's command, its effects in other
-            # partitions may be inside the cut.
+            # The backup excludes this entry, so check whether it might include the entry's effects. That is possible
+            # for a claim on a session journal and for an operator's command. Both can cause records in other
+            # partitions, whose ends may have been read later.
             crosses = partition == SESSION if isinstance(attempt, Claim) else writers.is_operator(partition, stream)
-        # The entry is inside the cut. If its writer is a decoder that reads another partition, the entry's cause may be
-        # outside the cut. The cause is surely inside only if the entry was already stored at the reading before the one
-        # that fixed the source partition's end.
+        # The backup includes this entry, so check whether it might exclude the entry's cause. If a decoder wrote the
+        # entry, the cause is in that decoder's input partition, `source`. A cause is stored before its effect. So the
+        # cause is surely included if an earlier reading already showed the entry, before the end of `source` was
+        # chosen.
         elif (source := writers.find_input(partition, stream)) not in (None, partition):
             assert source is not None
             crosses = entry.sequence > readings[_find_reading(source) - 1][partition]

@@ -1,8 +1,11 @@
-"""Reads the start-up streams without the rest of their log, and maintains their excerpts (decision 70).
+"""Reads the streams that every process needs at start-up, without reading the rest of their log (decision 70).
 
-The start-up streams are the permanent streams and the plan log. Processes read them from position 0 at every start.
-Their messages are spread over the whole log, and a server loads a file of 8 MiB to return a single message. The
-indexers therefore copy these messages into a few large ones, the excerpts. Each index entry lists all excerpts.
+These *start-up streams* are the plan log and the *permanent* streams, such as reference data and operator commands,
+which retention never removes. Processes read them from position 0 at every start.
+
+That would be slow. The messages are spread over the whole log, and a server loads a file of 8 MiB to return a single
+message. The indexers therefore copy these messages into a few large messages, the *excerpts*. Each index entry lists
+all excerpts.
 
 An excerpt is only a cache. If it is missing, a reader fetches the original messages.
 """
@@ -29,39 +32,40 @@ from exchange.streams.jetstream.publication import MESSAGE_BYTES
 from exchange.streams.jetstream.subjects import is_permanent_stream
 
 PLAN_LOG = "venue"
-"""The name of the plan log, which is a start-up stream of the command partition.
+"""The stream name of the plan log, which records each change of the reference data in the command partition.
 
-The plan log is never removed, because retention spares the whole command partition. But it does not count as a
-permanent stream, so the fold keeps no placements for it.
+Retention never removes the plan log, because it spares the whole command partition. Even so, `is_permanent_stream` is
+false for the plan log, so the fold does not record which messages hold its records.
 """
 _CONCURRENT_REQUESTS = 32
 
 
 class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """An `Append` from the log, with the placement that gives its records their partition positions and time."""
+    """An `Append` message from the log, together with the partition position and sequencing time of its records."""
 
     placement: Placement
     attempt: Append
 
     def list_runs(self) -> list[ReadRun]:
-        """Return the appended records."""
+        """Return the records that the message appended, without any that were absorbed as duplicates."""
         placement = self.placement
         return place_records(self.attempt, placement.count, placement.position, placement.sequencing_time)
 
 
 _Batch = tuple[list[PlacedAppend], End]
-"""The messages found by one read, and the partition position up to which that read is complete."""
+"""The result of one read: the messages found, and the partition position up to which the read has looked."""
 
 
 def is_startup_stream(partition: str, stream: str) -> bool:
-    """Return whether a stream is a start-up stream, whose records are copied to excerpts."""
+    """Return whether processes read a stream from position 0 at every start. Only these streams get excerpts."""
     return is_permanent_stream(stream) or (partition, stream) == (COMMAND, PLAN_LOG)
 
 
 class StartupReader:
-    """Reads some start-up streams from the partition position `first`, up to the current end of `fold`.
+    """Reads streams that processes need at start-up, such as reference data, and skips the log's other streams.
 
-    A read raises LogError or ConnectionError. After a ConnectionError, the read can be retried.
+    It reads `streams` from the partition position `first`, up to the end that `fold` has when the reader is created. A
+    read may raise LogError or ConnectionError. After a ConnectionError, the read can be retried.
     """
 
     def __init__(self, fold: PartitionFold, streams: Collection[str], first: Position = Position(0)) -> None:
@@ -72,9 +76,12 @@ class StartupReader:
         self._is_excerpted = _have_all(fold.excerpts, self._ends)
         self._missing: Excerpt | None = None
         self._placing = self._view
-        """The fold that has the placements around `position`. It is cached, to save a search of the index per batch."""
+        """A fold whose `placements` say which log messages hold the records near `position`.
+
+        It is cached, so that the index need not be searched for each batch.
+        """
         self._cursor: PartitionFold | None = None
-        """The fold at which `_search` stopped, and from which its next call continues."""
+        """The point that `_search` has reached in the log, as a fold. Its next call continues from there."""
 
     @property
     def is_done(self) -> bool:
@@ -82,8 +89,12 @@ class StartupReader:
         return self.position >= self._view.end
 
     async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
-        """Return the next batch, which may be empty. Its first message may also have records before `position`."""
-        # Try the cheapest source first.
+        """Return the streams' next batch of messages, which may be empty.
+
+        The first message may begin with records that lie before `position`.
+        """
+        # Try the cheapest way first: read the copies in an excerpt, else fetch the original messages by their known
+        # sequence numbers, else scan the log.
         found, end = await self._try_excerpts(log) or await self._try_placements(log) or await self._search(log)
         first, self.position = self.position, min(max(self.position, end), self._view.end)
         return [it for it in found if it.attempt.stream in self._ends and first < it.placement.end <= self.position]
@@ -93,14 +104,14 @@ class StartupReader:
         return [run for placed in await self.read(log) for run in placed.list_runs()]
 
     async def read_all(self, log: NatsLogReader) -> list[PlacedAppend]:
-        """Return all remaining batches."""
+        """Read all remaining batches, and return their messages."""
         found: list[PlacedAppend] = []
         while not self.is_done:
             found += await self.read(log)
         return found
 
     async def _try_excerpts(self, log: NatsLogReader) -> _Batch | None:
-        """Read the excerpt that covers `position`. Return None if the next records must come from another source."""
+        """Read the next records from their copies in an excerpt. Return None if no excerpt can supply them."""
         excerpt = next((it for it in self._view.excerpts if it.end > self.position), None)
         if excerpt is None:
             return ([], self._view.end) if self._is_excerpted else None
@@ -112,7 +123,10 @@ class StartupReader:
         return None
 
     async def _try_placements(self, log: NatsLogReader) -> _Batch | None:
-        """Fetch the original messages that the placements point to. Return None if no placements cover `position`."""
+        """Fetch the next records' original messages directly, by the sequence numbers in a fold's `placements`.
+
+        Return None if no fold has recorded these sequence numbers.
+        """
         if not all(map(is_permanent_stream, self._ends)):
             return None
         if self._view.places(self.position):
@@ -125,7 +139,10 @@ class StartupReader:
         return found, found[-1].placement.end if found else self._placing.end
 
     async def _search(self, log: NatsLogReader) -> _Batch:
-        """Skip to the last index entry before the streams' next record, and fold one batch of the log from there."""
+        """Scan one batch of the log for the streams' next records.
+
+        The scan starts at the last index entry before the next record, to skip the part of the log that has none.
+        """
         if self._cursor is None:
             self._cursor = await log.find_fold(lambda it: it.end <= self.position)
         fold = self._cursor
@@ -148,16 +165,17 @@ class StartupReader:
 
 
 def find_excerpt_start(fold: PartitionFold, stream: str, first: int) -> Position:
-    """Return the partition position at which the excerpt that contains a stream's record `first` starts.
+    """Return the partition position from which to read excerpts in order to get record `first` of `stream`.
 
-    If no excerpt contains the record, return the end of the last excerpt.
+    This is the start of the excerpt that contains the record. If no excerpt contains it, this is the end of the last
+    excerpt.
     """
     earlier = takewhile(lambda excerpt: excerpt.stream_ends.get(stream, 0) <= first, fold.excerpts)
     return Position(max((excerpt.end for excerpt in earlier), default=0))
 
 
 async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, first: int) -> list[bytes]:
-    """Return a batch of a stream's payloads from `first`, or an empty list if no excerpt has that record."""
+    """Read a stream's payloads from an excerpt, starting at stream position `first`. Return [] if no excerpt has it."""
     excerpt = next((it for it in fold.excerpts if it.stream_ends.get(stream, 0) > first), None)
     found = [] if excerpt is None else await _fetch_excerpt(log, excerpt)
     runs = (run for placed in found if placed.attempt.stream == stream for run in placed.list_runs())
@@ -174,7 +192,10 @@ async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedApp
 
 
 async def _fetch_placed(log: NatsLogReader, placements: Sequence[Placement], first: int) -> list[PlacedAppend]:
-    """Fetch a batch of the messages that `placements` point to, starting at the partition position `first`."""
+    """Fetch a batch of log messages by the sequence numbers in `placements`.
+
+    The batch starts with the first message that has a record at or after the partition position `first`.
+    """
     start = bisect_right(placements, first, key=lambda placement: int(placement.end))
     if start == len(placements):
         return []
@@ -210,27 +231,35 @@ def _list_startup_ends(fold: PartitionFold) -> dict[str, int]:
 
 
 def has_expired_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
-    """Return whether any excerpt that `fold` lists is below the floor, so that retention removes it."""
+    """Return whether any excerpt in `fold.excerpts` lies below `floor`, where retention removes messages."""
     return any(excerpt.sequence < floor.sequence for excerpt in fold.excerpts)
 
 
 def needs_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
-    """Return whether excerpts must be written, because some are below the floor or the newest records have none yet."""
+    """Return whether an indexer must write new excerpts.
+
+    It must if retention is removing an existing excerpt, or if a start-up stream has records that no excerpt contains.
+    """
     return has_expired_excerpts(fold, floor) or not _have_all(fold.excerpts, _list_startup_ends(fold))
 
 
 async def update_excerpts(connection: Connection, log: NatsLogReader, fold: PartitionFold) -> None:
-    """Store any missing excerpts, and list them in `fold.excerpts`. Raises LogError or ConnectionError."""
+    """Write excerpts for the start-up streams' records that have none, and update the list in `fold.excerpts`.
+
+    Raises LogError or ConnectionError.
+    """
     floor = log.floor.fold
     if not needs_excerpts(fold, floor):
         return
-    listed = (await log.find_fold()).excerpts  # another indexer may already have stored them
+    # Look at the latest index entry first, because another indexer may already have written the missing excerpts.
+    listed = (await log.find_fold()).excerpts
     if listed and listed[-1].end <= fold.end:
         fold.excerpts = listed
         if not needs_excerpts(fold, floor):
             return
-    # Drop the last excerpt from the list, and write its records again together with the new records. Every excerpt but
-    # the last is thus full. If retention is removing any excerpt, write them all again.
+    # Choose the excerpts to keep. The last excerpt may be only partly full, so it is written again together with the
+    # new records. This avoids many small excerpts. If retention is removing any excerpt, keep none and write them all
+    # again.
     excerpts = [] if has_expired_excerpts(fold, floor) else fold.excerpts[:-1]
     reader = StartupReader(fold, _list_startup_ends(fold), Position(excerpts[-1].end if excerpts else 0))
     content: list[PlacedAppend] = []
@@ -240,7 +269,7 @@ async def update_excerpts(connection: Connection, log: NatsLogReader, fold: Part
             size = len(msgspec.msgpack.encode(placed))
             if content and content_bytes + size > MESSAGE_BYTES:
                 excerpts.append(await _store_excerpt(connection, log, content))
-                fold.excerpts = list(excerpts)  # after a failure, the retry continues from here
+                fold.excerpts = list(excerpts)  # save the progress, so that a retry need not start over
                 content, content_bytes = [], 0
             content.append(placed)
             content_bytes += size

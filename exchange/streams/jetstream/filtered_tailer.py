@@ -1,21 +1,24 @@
-"""Tails only the streams of a partition that a process reads or writes (decision 270).
+"""Receives only those streams of a partition that a process reads or writes (decision 270).
 
-A filtered tailer subscribes to the subject of each stream that it *follows*. It applies a live message to that stream
-alone, ahead of the partition's fold (`streams_ahead.py`). The fold gets no live messages. It stays correct, but falls
-behind.
+A filtered tailer *follows* these streams: it subscribes to the NATS subject of each, on which the leader pushes every
+new message. The tailer applies such a *live* message to the state of that one stream (`streams_ahead.py`). The fold of
+the whole partition gets no live messages. It stays correct, but falls behind.
 
-The fold is still needed in two cases: if a message cannot be applied to its stream alone, as after a loss, and if a
-caller needs partition positions. For these cases, a filtered tailer contains a `LogTailer` of the whole log, and
-changes one step of its catch-up: the fold first *skips* ahead to an index entry. It skips as far as it can without
-passing a record or claim of a followed stream that the tailer has not seen. From there, the fold reads every message.
-So any loss is repaired in the same way, and the listener gets each record of a followed stream once, in order.
+The fold is still needed in two cases. A message may be impossible to apply to its stream alone, for example because the
+message before it was lost. And a caller may need partition positions, which count the records of all streams.
 
-A lost message is detected when the stream's next message names an unknown predecessor. But if the lost message was the
-stream's last, there is no next message. A probe of the log's end does not reveal the loss either, because the log also
-grows with the other streams' messages. So the tailer regularly searches the log for new messages of its silent streams.
+For these cases, a filtered tailer contains a `LogTailer`, which fetches the messages that the fold lacks. To save most
+of that work, the fold first *skips* ahead: it is replaced by the state in a later index entry. It skips as far as it
+can without missing a record or claim of a followed stream. From there, the fold reads every message. So any loss is
+repaired in the same way, and the listener gets each record of a followed stream once, in order.
 
-If the process comes to need every stream, or too many streams, the tailer becomes *whole*: it stops filtering for good.
-The `LogTailer` then subscribes to all live messages, and continues with the same fold.
+Each live message names the previous message of its stream, so a loss shows when the stream's next message arrives. But
+if the lost message was the stream's last, there is no next message. Asking for the log's end does not reveal the loss
+either, because the log also grows with the other streams' messages. So the tailer regularly searches the log for new
+messages of its idle streams.
+
+If the process comes to need every stream, or too many streams, the tailer stops filtering for good. The `LogTailer`
+then subscribes to all live messages, and continues with the same fold.
 """
 
 import asyncio
@@ -35,53 +38,61 @@ from exchange.streams.jetstream.known_partition import FoldListener
 from exchange.streams.jetstream.tailer import LogTailer
 
 _SILENCE_S = 1.25
-"""The time without a message after which the tailer probes the leader, and searches the log for a lost message."""
+"""The seconds without a message after which the tailer checks that the leader is alive and that nothing was lost."""
 MAX_FOLLOWED_STREAMS = 1_000
-"""The most streams that a tailer follows one by one. If it needs more, it subscribes to the whole log instead.
+"""The maximum number of per-stream subscriptions. A tailer that needs more subscribes to the whole log instead.
 
-The reason is that nats-py runs a task for each subscription.
+There is a limit because nats-py runs a task for each subscription.
 """
 _REVIEW_S = 10.0
-"""The interval at which the tailer drops unused streams, and checks the rest against the last index entry."""
-_MAX_LAG_MESSAGES = 10_000
-"""The most messages by which the fold may trail the log's end after a skip. Beyond that, the tailer fetches messages.
+"""The seconds between two clean-ups of a tailer's streams.
 
-While no indexer writes index entries, the fold has nothing to skip to, and would fall further and further behind. The
-next operator command needs the fold, and would have to wait until all those messages were fetched.
+A clean-up unsubscribes from the unused streams. It also compares the other streams with the latest index entry, to
+detect lost messages.
+"""
+_MAX_LAG_MESSAGES = 10_000
+"""The maximum lag of the fold behind the log's end, in messages. The tailer fetches messages to stay within it.
+
+Normally the fold stays close to the end by skipping to the latest index entry. But if no indexer is writing entries,
+the fold would fall further and further behind. An operator command needs an up-to-date fold, so the next command would
+have to wait until all those messages were fetched.
 """
 _RECENT_SKIP_S = 1.0
-"""The minimum time between two searches of the index.
+"""The minimum seconds between two searches for an index entry to which the fold can skip ahead.
 
-Within this time, the log grows so little that fetching its new messages is cheaper than searching the index.
+In a shorter time, the log grows so little that fetching all its new messages is cheaper than the search.
 """
 
 
 class StreamNeeds(Protocol):
-    """Tells a filtered tailer what its process does with the streams."""
+    """Tells a `FilteredTailer` which streams its process reads and writes, so that it receives only those."""
 
     def list_read_streams(self) -> Collection[str]:
-        """Return the streams that have a subscriber."""
+        """Return the streams that have a subscriber in this process."""
 
     def list_written_streams(self) -> Collection[str]:
-        """Return the streams that have a writer."""
+        """Return the streams that this process writes."""
 
     def needs_positions(self, stream: str) -> bool:
         """Return whether a subscriber needs the partition positions of a stream's next records."""
 
 
 class _Scope(Enum):
-    """Which live messages a tailer receives. It starts with FOLLOWED_STREAMS, and may switch to WHOLE_LOG for good."""
+    """Which of a log's new messages a tailer receives. It starts with FOLLOWED_STREAMS, and may switch for good."""
 
     FOLLOWED_STREAMS = auto()
-    """Only the messages of the followed streams. The fold is up to date only after a `sync`."""
+    """Only the messages of the streams that the process uses. The partition's fold lags until `sync` is called."""
     WHOLE_LOG = auto()
-    """All messages. The inner `LogTailer` does all the work, and every stream counts as followed."""
+    """The messages of all streams. Nothing is filtered, so the wrapped `LogTailer` does all the work."""
 
 
 class FilteredTailer:
-    """Keeps the followed streams in `known` up to date. It follows no stream at first.
+    """Receives the new messages of only those streams of a partition that this process uses.
 
-    While this tailer filters, it is the `CatchUpPolicy` of the inner `LogTailer`'s catch-up.
+    The tailer is said to *follow* these streams, and follows none at first. `known` has their current state.
+
+    A wrapped `LogTailer` fetches any lost messages. This class implements `CatchUpPolicy`, which lets that `LogTailer`
+    skip the parts of the log that the process does not need.
     """
 
     needs_every_message = False
@@ -104,7 +115,7 @@ class FilteredTailer:
 
     @property
     def reason(self) -> str:
-        """The reason that the followed streams may be out of date, or ""."""
+        """The reason that the tailer may be out of date, such as a lost connection, or "" if there is none."""
         return self._log_tailer.reason
 
     async def sync(self) -> None:
@@ -119,20 +130,24 @@ class FilteredTailer:
     # --- choosing the streams
 
     def follow(self, stream: str) -> None:
-        """Receive a stream's messages from now on, until it has been unused for some time."""
+        """Start to receive a stream's messages. The tailer unsubscribes again once the stream is unused for a while."""
         if self._scope is _Scope.FOLLOWED_STREAMS:
             self._followed.add(stream)
 
     async def start_following(self, streams: Collection[str]) -> None:
-        """Follow some streams, and wait until `known.state_of` is valid for them. Raises like `sync`."""
+        """Start to receive the messages of `streams`, and wait until their current state is known.
+
+        `known.state_of` then returns that state. Raises ConnectionError or LogError.
+        """
         if self._scope is _Scope.FOLLOWED_STREAMS:
             if len(self._followed.subscribed.union(streams)) > MAX_FOLLOWED_STREAMS:
                 await self.start_following_all()
             elif not self._followed.names.issuperset(streams):
                 for stream in streams:
                     self._followed.subscribe(stream)
-                # Sync before the streams count as followed. The fold never skips unseen records of a followed stream,
-                # so it would otherwise have to read all of their old records.
+                # Bring the fold up to date first, and only then call `follow`. The fold may skip the old records of a
+                # stream only while that stream is not followed. In the other order, all those records would have to be
+                # fetched.
                 await self.sync()
         if not self._log_tailer.is_open:
             await self.sync()
@@ -140,12 +155,12 @@ class FilteredTailer:
             self.follow(stream)
 
     async def start_following_all(self) -> None:
-        """Stop filtering, and receive the whole log from now on. Raises like `sync`."""
+        """Receive the messages of all streams from now on. Raises ConnectionError or LogError."""
         if self._scope is _Scope.FOLLOWED_STREAMS and self._log_tailer.is_open:
-            # Sync while the tailer still filters, so that the fold can skip ahead. A tailer of the whole log would have
-            # to read every message that the fold lacks.
+            # Bring the fold up to date before the switch, while it may still skip to the latest index entry. After the
+            # switch, every message that the fold lacks would have to be fetched.
             await self.sync()
-        if self._scope is _Scope.FOLLOWED_STREAMS:  # another caller may have switched during the sync
+        if self._scope is _Scope.FOLLOWED_STREAMS:  # check again: another task may have switched during the sync
             self._scope = _Scope.WHOLE_LOG
             self._followed.drop_all()
             self._catch_up.drop_early()
@@ -155,15 +170,16 @@ class FilteredTailer:
     # --- live messages
 
     async def _on_live_message(self, stream: str, message: Msg) -> None:
-        if self._scope is _Scope.WHOLE_LOG:  # a leftover from a per-stream subscription that has ended
+        if self._scope is _Scope.WHOLE_LOG:  # ignore a late message from a cancelled per-stream subscription
             return
         try:
             assert message.headers is not None
             live = LiveMessage(self.log.parse(message), stream, int(message.headers.get("Nats-Last-Sequence", 0)))
             self._log_tailer.probe.on_leader_heard()
             if not self._is_new(live):
-                # This sequence number has already been applied. Usually a catch-up has fetched the message first. But
-                # the log may also have been replaced by an older copy, so verify the log.
+                # This sequence number has already been applied. Usually that is harmless: the message was fetched
+                # before it arrived here. But the log may also have been replaced by an older copy, which reuses
+                # sequence numbers. So have the log verified.
                 self._catch_up.doubt_log()
             if self._catch_up.needs_verifying or not self._try_ahead(live):
                 self._catch_up.keep_early(live)
@@ -175,7 +191,10 @@ class FilteredTailer:
         return live.entry.sequence > self.known.sequence_of(live.stream)
 
     def _try_ahead(self, live: LiveMessage) -> bool:
-        """Apply a new message to its stream alone. Return False if it must be left to the fold."""
+        """Apply a message to the state of its own stream, without waiting for the partition's fold to reach it.
+
+        Return False if that is not possible, so that the fold must apply the message.
+        """
         if self._needs.needs_positions(live.stream):
             return False
         return self.known.try_apply_ahead(live.stream, live.entry, live.predecessor)
@@ -193,17 +212,22 @@ class FilteredTailer:
         if now >= self._reviewed_at + _REVIEW_S:
             self._reviewed_at = now
             self._followed.drop_unused((*needs.list_read_streams(), *needs.list_written_streams()))
-            self._catch_up.start()  # a catch-up checks the followed streams against the last index entry
+            # Look for records or claims that this process has missed. The catch-up finds them by comparing each
+            # followed stream with its state in the latest index entry.
+            self._catch_up.start()
 
     async def _find_lost_message(self, awaited: Collection[str]) -> None:
-        with suppress(ConnectionError):  # ignore an outage here, because `LeaderProbe` reports it
+        with suppress(ConnectionError):  # ignore an outage, because `LeaderProbe` already reports it
             if await self._followed.has_lost_message(awaited, self.known.sequence_of):
                 await self.sync()  # fetch up to the log's end, because later messages may be lost too
 
-    # --- the policy of a catch-up
+    # --- the methods of `CatchUpPolicy`
 
     async def search_index_if_due(self, *, is_forced: bool) -> bool:
-        """Skip ahead, unless the index was searched only a moment ago. Return whether the index was searched."""
+        """Skip unneeded messages by loading the fold from a later index entry. Return whether the index was searched.
+
+        Unless `is_forced`, do nothing if the previous search was only a moment ago.
+        """
         is_due = is_forced or self._loop.time() >= self._catch_up.index_searched_at + _RECENT_SKIP_S
         if is_due:
             await self._skip_unfollowed()
@@ -212,10 +236,10 @@ class FilteredTailer:
         return is_due
 
     async def _skip_unfollowed(self) -> None:
-        """Move the fold to the latest index entry that it can reach without missing anything of a followed stream.
+        """Replace the fold with the latest index entry that skips nothing that this process needs.
 
-        The fold must not pass a record or claim of a followed stream that the tailer has not seen. Raises
-        HistoryRemovedError if retention has removed such a record or claim.
+        The process needs every record and claim of the streams that it follows. If it has missed one, the fold stops at
+        an index entry before that message. Raises HistoryRemovedError if retention has removed the message.
         """
         known = self.known
 
@@ -226,21 +250,27 @@ class FilteredTailer:
         if not misses_nothing(later):
             self._catch_up.raise_target(later.sequence)
             later = await self.log.find_fold(misses_nothing, after=known.fold.sequence)
-        # Check again, because during the search the tailer may have stopped filtering, or followed another stream.
+        # Check again that the skip passes no needed message. During the awaits above, the process may have started to
+        # need another stream, or the whole log.
         if self._scope is _Scope.FOLLOWED_STREAMS and later.sequence > known.fold.sequence and misses_nothing(later):
             known.skip_to(later)
         known.ahead.drop_passed(known.fold)
 
     def _limit_lag(self) -> None:
-        """Raise the catch-up's target if the fold is still far behind the log's end, as when no indexer works."""
+        """Make the catch-up fetch messages until the fold is within _MAX_LAG_MESSAGES of the log's end.
+
+        This has an effect only if there was no recent index entry to skip to, for example because no indexer is
+        running.
+        """
         info = self._log_tailer.info
         last = max(self.known.latest_sequence, 0 if info is None else info.state.last_seq)
         self._catch_up.raise_target(last - _MAX_LAG_MESSAGES)
 
     def apply_early(self) -> int:
-        """Apply the early messages to their streams where possible, and leave the rest to the fold.
+        """Apply each queued live message to the state of its own stream, where possible.
 
-        Return the sequence number to fetch up to.
+        The other queued messages are dropped, and the fold fetches them again. Return the sequence number up to which
+        the fold must fetch.
         """
         catch_up = self._catch_up
         for live in [catch_up.take_early() for _ in range(len(catch_up.early))]:

@@ -1,7 +1,9 @@
-"""The fold: derives a partition's records from the attempts in its log. Sans-I/O and deterministic.
+"""The fold, which computes a partition's records from the messages in its JetStream log. Sans-I/O and deterministic.
 
-JetStream only orders the attempts. Every reader applies the positional rule and fencing to them, and so arrives at the
-same records, positions and owners (decision 69). Any change to these rules requires a new `messages.FORMAT`.
+Each message is an *attempt* to change a stream. JetStream stores every attempt, even a duplicate or a write by a fenced
+writer, and only puts them in order. Every reader applies the positional rule and fencing to the attempts, and so
+arrives at the same records, positions and owners (decision 69). Any change to these rules requires a new
+`messages.FORMAT`.
 """
 
 from collections.abc import Sequence
@@ -19,39 +21,43 @@ from exchange.streams.positional_rule import absorbed_count
 from exchange.streams.venue_time import VenueClock
 
 EPOCH = Epoch(1)
-"""The only epoch. Readers see only committed messages, so a leader election never removes a record."""
-_MAX_PLACEMENTS = 1024
-"""The number of placements above which a fold drops its old ones, when it reaches the next index entry."""
-_KEPT_PLACEMENTS = 256
-"""The number of newest placements that a fold keeps when it drops the old ones.
+"""The epoch of every partition on JetStream.
 
-A fold drops placements when it reaches an index entry, because readers can find them in that entry from then on. But
-the entry may lack the newest placements: the log can store more messages while the entry is on its way from the
-indexer.
+It never changes. Readers see only committed messages, so a leader election never takes back a record that was read.
+"""
+_MAX_PLACEMENTS = 1024
+"""The length of `PartitionFold.placements` above which the list is trimmed. Trimming waits for the next index entry."""
+_KEPT_PLACEMENTS = 256
+"""The number of items that remain in `PartitionFold.placements` after the list is trimmed. The newest remain.
+
+The list is trimmed when the fold reaches an index entry, because that entry has a copy of the list. But the copy may
+lack the newest items: the log can store more messages while the entry is on its way from the indexer.
 """
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
-"""The amount of log between two index entries, in messages or in bytes, whichever is reached first.
+"""The interval between two index entries, in messages and in bytes. Reaching either limit is enough.
 
-A reader starts from an index entry, so it folds up to about this much before it reaches the record that it wants.
+A reader starts from an index entry, so it reads up to about this much of the log before the record that it wants.
 """
 _LOG_BYTES_PER_INDEX_BYTE = 10
-"""The bytes by which a log must grow between two index entries, for each byte of the earlier entry.
+"""The minimum growth of a log between two index entries, as a multiple of the earlier entry's size.
 
-Large entries are thus written less often, and the index takes up at most a tenth of the log.
+For example, an entry of 1 MB is followed by at least 10 MB of messages. The index thus takes up at most a tenth of the
+log.
 """
 _TRIMMED = b"trimmed:"
-"""The prefix of an index entry from which old placements have been dropped.
+"""The prefix that marks an index entry whose `placements` list has been trimmed, and so is incomplete.
 
-The prefix makes release 1.2 ignore the entry. Release 1.2 expects an entry to have all placements, so it would miss the
-records whose placements were dropped.
+The prefix makes release 1.2 ignore the entry. That release assumes that the list is complete, so it would miss the
+records that are not listed.
 """
 
 
 class StreamFold(msgspec.Struct, array_like=True, gc=False):
-    """The state of one stream. It depends only on that stream's attempts.
+    """The state of one stream, as computed from that stream's messages alone.
 
-    `owner` is the (process, instance) that holds `fencing_token`, or None after a release. `lead_tag` is the tag of the
-    lead replica, which is the replica that appended last.
+    - `owner` is the (process, instance) that holds `fencing_token`, or None once it has released the stream.
+    - `is_shared` means that two replicas write the stream, so that it cannot be claimed.
+    - `lead_tag` is the tag of the replica that appended last, which counts as the lead replica.
     """
 
     end: StreamEnd = StreamEnd(0)
@@ -61,9 +67,11 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
     lead_tag: str | None = None
 
     def apply(self, attempt: Attempt) -> int:
-        """Apply an attempt, and return how many records it appends. These are always the attempt's last records.
+        """Apply one of the stream's messages, and return how many new records it appends.
 
-        An append that starts beyond the stream's end is ignored. That is not an error, because a leader election can
+        Leading records that the stream already has are skipped, so the new records are always the message's last ones.
+
+        An append that would leave a gap in the stream is ignored. That is not an error, because a leader election can
         lose the preceding message. The writer then resends both messages.
         """
         if isinstance(attempt, Append):
@@ -87,10 +95,10 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
 
 
 class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """Says which message holds some records, so that a reader can fetch them without folding the log.
+    """The location of some records in the log, with which a reader can fetch them directly.
 
-    The last `count` records of the message at `sequence` were appended at `sequencing_time`. The first of them got the
-    partition position `position`.
+    They are the last `count` records of the message with the sequence number `sequence`. The first of them has the
+    partition position `position`, and all have the same `sequencing_time`.
     """
 
     sequence: int
@@ -100,15 +108,15 @@ class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     @property
     def end(self) -> End:
-        """The partition's end after the message."""
+        """The partition position that follows the last of these records."""
         return End(self.position + self.count)
 
 
 class Excerpt(msgspec.Struct, array_like=True, frozen=True):
-    """Locates an excerpt, which is a message with copies of the start-up streams' records (`excerpts.py`).
+    """The location of an excerpt, which is a message with copies of commands and reference data (`excerpts.py`).
 
-    The excerpt is stored at `sequence`. It covers the partition positions from the previous excerpt's end up to `end`.
-    `stream_ends` gives the end of each stream that has records in this excerpt.
+    The excerpt has the sequence number `sequence`. It covers the partition positions from the previous excerpt's end up
+    to `end`. `stream_ends` has, for each stream in the excerpt, the stream position after its last copied record.
     """
 
     sequence: int
@@ -117,15 +125,18 @@ class Excerpt(msgspec.Struct, array_like=True, frozen=True):
 
 
 class PartitionFold(msgspec.Struct, array_like=True):
-    """The state of a partition after the message at `sequence`.
+    """The state of a partition, as computed from its log up to and including the message number `sequence`.
 
-    - `clock` derives venue time from the leaders' timestamps.
+    - `clock` derives venue time from the timestamps that the NATS leaders put on the messages.
     - `sequencing_time` is the sequencing time of the last record.
-    - `placements` locates the records of the permanent streams, which retention never removes. It starts at the
-      position `placed_from`. Older placements are in earlier index entries and in the floor.
-    - `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
-    - `lost_ranges` are the positions that restores have skipped.
-    - `excerpts` is not derived from the attempts. An indexer sets it, so that its index entries list the excerpts.
+    - `placements` says which messages hold the records of the permanent streams, which retention never removes. The
+      list starts at the partition position `placed_from`. Its older items are in earlier index entries and in the
+      floor.
+    - `first_fenced` says where each fenced writer was first rejected. It maps a stream and an outdated fencing token to
+      the sequence number of the first append that was rejected with that token.
+    - `lost_ranges` are the ranges of positions that were skipped after a restore from a backup.
+    - `excerpts` lists the excerpts. It is not computed from the log: an indexer sets it before it stores the fold as an
+      index entry.
     """
 
     partition: str
@@ -171,17 +182,17 @@ class PartitionFold(msgspec.Struct, array_like=True):
         return place_records(attempt, count, position, self.sequencing_time)
 
     def trim_placements(self) -> None:
-        """Drop old placements if there are many, so that index entries do not grow with the number of commands."""
+        """Shorten `placements` if it is long. Otherwise index entries would grow with every operator command."""
         if len(self.placements) > _MAX_PLACEMENTS:
             self.placements = self.placements[-_KEPT_PLACEMENTS:]
             self.placed_from = self.placements[0].position
 
     def places(self, position: int) -> bool:
-        """Return whether a partition position is within the range that `placements` covers."""
+        """Return whether `placements` covers a partition position: it is neither trimmed off nor beyond the end."""
         return self.placed_from <= position < self.end
 
     def is_fenced(self, entry: NatsLogEntry) -> bool:
-        """Return whether an entry is known to be an append that came after its writer was fenced."""
+        """Return whether `entry` is known to be an append that the fold ignores for its outdated fencing token."""
         if not isinstance(attempt := entry.attempt, Append):
             return False
         first = self.first_fenced.get(attempt.stream, {}).get(attempt.fencing_token)
@@ -194,7 +205,10 @@ class PartitionFold(msgspec.Struct, array_like=True):
 
 
 def place_records(attempt: Append, count: int, position: Position, sequencing_time: LogTimeNs) -> list[ReadRun]:
-    """Return the last `count` records of an attempt as runs that start at `position`, which may be UNPLACED."""
+    """Return the last `count` records of an `Append` as runs, with partition positions from `position` on.
+
+    If the partition positions are not known, `position` is UNPLACED, and so is the position of every run.
+    """
     runs = []
     skip = attempt.count - count
     first = attempt.first + skip

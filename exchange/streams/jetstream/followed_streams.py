@@ -1,4 +1,7 @@
-"""The streams of one partition whose republished messages a filtered tailer receives."""
+"""Manages a process's NATS subscriptions to single streams, if it needs only some streams of a partition.
+
+A stream is *followed* while `FilteredTailer` receives its new messages and keeps its state up to date.
+"""
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable
@@ -12,31 +15,38 @@ from exchange.streams.jetstream.subjects import is_permanent_stream
 
 
 class FollowedStreams:
-    """Subscribes to the subject of each stream in `names`, and calls `on_message(stream, message)` for its messages."""
+    """The streams of a partition that this process *follows*, which means that it receives their new messages.
+
+    `names` lists the streams. Each has its own NATS subscription, which calls `on_message(stream, message)`.
+    """
 
     def __init__(
         self, connection: Connection, log: NatsLogReader, on_message: Callable[[str, Msg], Awaitable[None]]
     ) -> None:
         self.names: set[str] = set()
         self.subscribed: set[str] = set()
-        """The streams that have a NATS subscription: those in `names`, and those that are about to be added to it."""
+        """The streams that have a NATS subscription. A stream is added here first, and may join `names` only later."""
         self._connection = connection
         self._log = log
         self._on_message = on_message
         self._recent: set[str] = set()
-        """The streams that were in use at the last call of `drop_unused`, or have been used since that call."""
+        """The recently used streams, which the next call of `drop_unused` will keep."""
         self._heard: set[str] = set()
         """The streams that have had a message since the last call of `has_lost_message`."""
         self._unchecked: deque[str] = deque()
-        """The silent streams without a subscriber, in the order in which `has_lost_message` will check them."""
+        """A round-robin queue of idle streams. Each call of `has_lost_message` checks the next one for a lost message.
+
+        It has only streams that no subscriber in this process waits for. The other idle streams are checked in every
+        call.
+        """
 
     def add(self, stream: str) -> None:
-        """Follow a stream, or note that it is still in use."""
+        """Subscribe to a stream and add it to `names`. If it is already there, mark it as still in use."""
         self.subscribe(stream)
         self.names.add(stream)
 
     def subscribe(self, stream: str) -> None:
-        """Receive a stream's messages, but do not count it as followed yet."""
+        """Subscribe to a stream's messages, but do not add the stream to `names` yet."""
         self._recent.add(stream)
         if stream not in self.subscribed:
             self.subscribed.add(stream)
@@ -47,12 +57,12 @@ class FollowedStreams:
         await self._on_message(stream, message)
 
     def drop_unused(self, in_use: Iterable[str]) -> None:
-        """Stop following the streams that have been unused since the previous call, unless they are in `in_use`."""
+        """Unsubscribe from each stream that is not in `in_use` and has not been used since the previous call."""
         recent, self._recent = self._recent, set(in_use)
         self._drop(self.subscribed - recent - self._recent)
 
     def drop_all(self) -> None:
-        """Stop following every stream."""
+        """Unsubscribe from every stream."""
         self._drop(set(self.subscribed))
 
     def _drop(self, streams: set[str]) -> None:
@@ -65,17 +75,20 @@ class FollowedStreams:
         return self._connection.subjects.live_stream(self._log.partition, stream)
 
     async def has_lost_message(self, awaited: Collection[str], sequence_of: Callable[[str], int]) -> bool:
-        """Search the log for a lost message of the streams that have been silent, and return whether there is one.
+        """Return whether the log has a message for one of the streams that never reached this process.
 
-        Each call checks all silent streams in `awaited`, because a subscriber may be waiting for their messages. There
-        can be many other silent streams, so each call checks only one of them, round-robin.
+        Only idle streams are checked, which are those that have received nothing since the previous call. Every idle
+        stream in `awaited` is checked, because a subscriber may be waiting for its messages. There can be many other
+        idle streams, so each call checks only one of them, round-robin.
 
-        `sequence_of` returns the sequence number up to which a stream has been applied. Raises ConnectionError.
+        `sequence_of(stream)` returns the sequence number up to which the stream's messages have been applied. Raises
+        ConnectionError.
         """
         silent, self._heard = self.names - self._heard, set()
         streams = silent.intersection(awaited) | self._pick_next(silent.difference(awaited))
-        # Check all permanent streams with one wildcard request. They are nearly always silent, so each would otherwise
-        # need its own request in every call.
+        # Group the streams by the subject to search, with one request per group. The permanent streams, such as
+        # reference data, share one wildcard subject. They are nearly always idle, so each would otherwise need its own
+        # request in every call.
         permanent = self._connection.subjects.log(self._log.partition, "permanent.>")
         groups: dict[str, list[str]] = {}
         for stream in sorted(streams):
@@ -83,7 +96,8 @@ class FollowedStreams:
             groups.setdefault(subject, []).append(stream)
         for subject, group in groups.items():
             found = await self._log.find_first(subject, min(map(sequence_of, group)) + 1)
-            # Call `sequence_of` again, because the message may have arrived live during the request.
+            # The message that was found is lost only if it has still not been applied. It may have arrived during the
+            # search, so call `sequence_of` again.
             if found is not None and found > min(map(sequence_of, group)):
                 return True
         return False

@@ -1,7 +1,8 @@
-"""The observations that `GuardPolicy` takes, and the actions that it returns.
+"""The inputs and outputs of `GuardPolicy`: the observations that it takes, and the actions that it returns.
 
-Each node connects to two other nodes' servers, its neighbours. A field named `link` is the URL of such a server, and a
-field named `neighbour` is its name. "The server" is the node's own NATS server.
+Each node runs a *guard*, which checks once per second whether the node's own NATS server is stalled or slow. One such
+check is a *round*. To measure its server from outside, a node connects to the servers of two other nodes, its
+*neighbours*. A field named `link` is the URL of a neighbour, and a field named `neighbour` is its server name.
 """
 
 from collections.abc import Collection, Mapping
@@ -15,19 +16,22 @@ from exchange.telemetry.status import SlowServer
 
 
 class Bulletin(msgspec.Struct):
-    """The state of a node's own server, which the node sends to the other nodes in each round.
+    """A health report on a node's own NATS server, which the node sends to the other nodes once per second.
 
     A bulletin is small, so it gets through even on a congested link on which status polls time out.
     """
 
     server: str
     sent_at: MonotonicSeconds
-    """The sender's monotonic time. Copies arrive by two paths, so the receiver uses it to ignore outdated bulletins."""
+    """The time of sending, on the sender's monotonic clock.
+
+    Each bulletin is sent over two paths, so bulletins can arrive out of order. The receiver keeps only the newest.
+    """
     sync_s: float
     is_stalled: bool
     hands_over: bool
     lags_behind: set[str]
-    """The names of the leaders that the server has been lagging behind for several rounds."""
+    """The names of the leaders whose logs the sender's NATS server has been slow to replicate for several seconds."""
     slowness: SlowServer | None
 
 
@@ -36,17 +40,17 @@ class Bulletin(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The guard has started."""
+    """The node has started to watch its own NATS server."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """The guard is ending."""
+    """The node is about to stop watching its own NATS server."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupFound:
-    """A neighbour has reported which servers store a partition's log."""
+    """Another node's NATS server has reported which servers store a partition's log."""
 
     partition: str
     servers: set[str]
@@ -54,28 +58,31 @@ class GroupFound:
 
 @dataclass(frozen=True, slots=True)
 class RoundEnded:
-    """The node's state at the end of a round."""
+    """The measurements that a node collects once per second, to judge the health of its own NATS server."""
 
     sync_s: float | None
-    """The seconds that the latest test sync of the disk took, or None if that sync has not returned yet."""
+    """The seconds that the latest test fsync on the server's disk took, or None if that fsync has not returned yet."""
     logs: Mapping[str, LogInfo]
-    """The latest info of each log whose leader answers, by partition."""
+    """The latest status that each partition's leader has reported. A partition is left out if its leader is silent."""
     heard_at: MonotonicSeconds
-    """When the server last answered a request sent through a neighbour, even if that answer was overdue."""
+    """The time at which this node's server last answered a request sent through another server, however late."""
     reaches_only_further_servers: bool
-    """Whether the node is connected to the cluster, but to neither neighbour."""
+    """Whether the node is connected to some NATS server, but to neither of the two through which it measures."""
 
 
 @dataclass(frozen=True, slots=True)
 class HomeChecked:
-    """A result of `Measure`: whether the server answered its own node promptly."""
+    """A result of `Measure`: whether this node's NATS server promptly answered a direct request from this node."""
 
     is_prompt: bool
 
 
 @dataclass(frozen=True, slots=True)
 class RoundTripsMeasured:
-    """A result of `Measure`: the round-trip time from one neighbour to each server, or infinity if it is overdue."""
+    """A result of `Measure`: the round-trip time from the NATS server at the URL `link` to each server, by name.
+
+    The time is infinite for a server that did not answer in time.
+    """
 
     link: str
     seconds: Mapping[str, float]
@@ -83,35 +90,36 @@ class RoundTripsMeasured:
 
 @dataclass(frozen=True, slots=True)
 class SoundnessAnswered:
-    """The result of `AskSoundness`: the servers whose nodes have reported them healthy."""
+    """The result of `AskSoundness`: the NATS servers that are healthy, according to their own nodes."""
 
     sound: set[str]
 
 
 @dataclass(frozen=True, slots=True)
 class SuspensionTried:
-    """The result of `Suspend`."""
+    """The result of `Suspend`: whether the process of this node's NATS server could be suspended."""
 
     has_succeeded: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Resumed:
-    """The result of a successful `Resume`. If the server's process is not found, no observation follows."""
+    """The result of `Resume`: this node's NATS server is running. It is not reported if the process was not found."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkTestDue:
-    """A link may be tested now."""
+    """A timer tick, at which the policy may test the bandwidth of the network link to the server at the URL `link`."""
 
     link: str
 
 
 @dataclass(frozen=True, slots=True)
 class LinkTested:
-    """The result of `ProbeLink`.
+    """The result of `ProbeLink`, which tests the bandwidth of a network link.
 
-    `has_passed` is for this node's own transfer, and `have_others_passed` for the transfer between two other nodes.
+    `has_passed` says whether this node's link passed. `have_others_passed` says whether a link between two other nodes
+    passed at the same time.
     """
 
     link: str
@@ -121,12 +129,12 @@ class LinkTested:
 
 @dataclass(frozen=True, slots=True)
 class HandOverDue:
-    """The server's leaderships may be handed over now."""
+    """A timer tick, at which the policy may make this node's NATS server step down as leader if it is slow."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeadershipsListed:
-    """The result of `ListLeaderships`."""
+    """The result of `ListLeaderships`: the partitions that this node's NATS server leads."""
 
     partitions: Collection[str]
 
@@ -153,31 +161,31 @@ Observation = (
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """Start to measure the round trips to `servers`. Do not wait for the results, which can outlast a round."""
+    """Start to measure the round-trip times to `servers`. The results arrive later, as separate observations."""
 
     servers: list[str]
 
 
 @dataclass(frozen=True, slots=True)
 class AskSoundness:
-    """Ask the nodes of `servers` whether their disks and servers are healthy, so that they count towards a quorum."""
+    """Ask the node of each of `servers` whether its disk and NATS server are healthy enough to count in a quorum."""
 
     servers: list[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Suspend:
-    """Suspend the server's process."""
+    """Suspend the process of this node's NATS server, so that the other servers carry on without it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resume:
-    """Let the server's process continue."""
+    """Resume the process of this node's NATS server, if it is suspended."""
 
 
 @dataclass(frozen=True, slots=True)
 class SendBulletin:
-    """Send a bulletin to the nodes of `servers`."""
+    """Send the health report on this node's NATS server to the nodes that run `servers`."""
 
     bulletin: Bulletin
     servers: list[str]
@@ -185,9 +193,10 @@ class SendBulletin:
 
 @dataclass(frozen=True, slots=True)
 class ProbeLink:
-    """Run a test transfer over `link`.
+    """Test the bandwidth from this node to the NATS server at the URL `link`, by transferring some data.
 
-    If `neighbour` is given, its node runs a test transfer to a third node at the same time, for comparison.
+    If `neighbour` names a server, that server's node tests its own link to a third node at the same time. The
+    comparison shows whether only this node's link is slow.
     """
 
     link: str
@@ -196,7 +205,7 @@ class ProbeLink:
 
 @dataclass(frozen=True, slots=True)
 class ListLeaderships:
-    """Ask the server which partitions it leads."""
+    """Ask this node's NATS server which partitions it leads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +217,7 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Wait for `seconds` before repeating the link test or the handover that returned this action."""
+    """Wait for `seconds` before the next link test or leadership handover, whichever kind returned this action."""
 
     seconds: float
 

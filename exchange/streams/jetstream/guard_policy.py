@@ -1,14 +1,17 @@
-"""Decides what a node does about its own NATS server, so that the server does not hold up the others. Sans-I/O.
+"""Decides what a node does when its own NATS server is stalled or slow, and would hold up the others. Sans-I/O.
+
+The node can suspend its server, or make it hand over its leaderships. It measures the server from outside, over *links*
+to the servers of two other nodes, its *neighbours*. The nodes also send each other health reports, called *bulletins*.
 
 `GuardPolicy.step` takes one observation and returns the actions to perform, in order. The result of an action comes
 back as the next observation, so the steps form chains. There are three kinds of chain. Each starts from its own timer,
 so that a slow answer in one chain does not delay the others:
 
-- **A round** (`RoundEnded`) judges the measurements so far and starts the next ones. If the disk has stalled or the
-  link is congested, it finds out whether the other servers form a quorum. It then suspends or resumes the server by the
-  rules of `stall_policy.py`. It ends by sending a bulletin to the other nodes. The longest chain is `RoundEnded` ->
-  `AskSoundness` -> `Suspend` -> `SendBulletin`.
-- **A link test** (`LinkTestDue`) runs a test transfer while a link is suspected of being congested.
+- **A round** (`RoundEnded`) runs once per second. It judges the measurements so far and starts the next ones. If the
+  disk has stalled or the link is congested, it finds out whether the other servers form a quorum. It then suspends or
+  resumes the server by the rules of `stall_policy.py`. It ends by sending a bulletin to the other nodes. The longest
+  chain is `RoundEnded` -> `AskSoundness` -> `Suspend` -> `SendBulletin`.
+- **A link test** (`LinkTestDue`) checks a link's bandwidth while the link is suspected of being congested.
 - **A handover** (`HandOverDue`) moves the leaderships away from a server that `slow_policy.py` finds slow.
 
 A node decides only about its own server. It knows the other servers from their round-trip times and their bulletins.
@@ -27,31 +30,34 @@ from exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dis
 from exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
 
 _BULLETIN_S = 10.0
-"""How long a received bulletin stays valid."""
+"""The seconds for which another node's health report stays valid after it has arrived."""
 _LAGGING_ROUNDS = 5
-"""The consecutive rounds for which a follower must lag before it is reported as lagging.
+"""The number of consecutive checks, one per second, in which a follower must lag before it is reported as lagging.
 
-Under load, every follower lags for a moment now and then.
+One check is not enough, because under load every follower lags for a moment now and then.
 """
 _HEARD_S = 4.0
-"""The longest silence of the server, as seen from its neighbours, for which its routes can count as jammed.
+"""The timeout, in seconds, after which this node's server counts as unreachable from the other servers.
 
-Jammed routes deliver answers late, but they do deliver them. A server that is silent for longer is cut off or stopped.
-It then disturbs no other server, and needs no suspension.
+A server whose connections to the other servers are jammed still answers, although late. It disturbs the cluster, so it
+is suspended. An unreachable server is cut off or stopped. It disturbs nobody, and needs no suspension.
 """
 _PAUSE_S = 5.0
-"""The pause before a handover is repeated, or before a link that has passed its tests is tested again."""
+"""The seconds to wait before another leadership handover, or before retesting a network link that proved healthy."""
 
 
 class _Peers:
-    """What a node knows about the other nodes' servers. `server` is the name of its own."""
+    """What a node knows about the other nodes' NATS servers. `server` is the name of the node's own server."""
 
     def __init__(self, server: str, partitions: Iterable[str], links: Iterable[str]) -> None:
         self.groups: dict[str, set[str]] = {partition: set() for partition in partitions}
-        """The servers that store each partition's log. They are cached, because a stalled leader cannot be asked."""
+        """The servers that store each partition's log. This is cached, because a stalled leader could not report it."""
         self._server = server
         self._answering: dict[str, list[str]] = {link: [] for link in links}
-        """For each link, the servers that answered in time in the latest measurement, fastest first."""
+        """The other servers that answered the latest round-trip measurement in time, fastest first.
+
+        There is one list for each server through which this node measures. The key is that server's URL.
+        """
         self._bulletins: dict[str, tuple[MonotonicSeconds, Bulletin]] = {}
 
     def observe_round_trips(self, link: str, others_s: Mapping[str, float]) -> None:
@@ -73,41 +79,53 @@ class _Peers:
         return next(iter(self._answering[link]), None)
 
     def list_answering(self) -> set[str]:
-        """Return the servers that answered in time, as seen from whichever neighbour reaches more of them."""
+        """Return the other servers that answered the latest round-trip measurement in time.
+
+        The node measures through two servers. Use the measurement that got more answers.
+        """
         return max((set(servers) for servers in self._answering.values()), key=len, default=set())
 
     def list_fit(self, now: MonotonicSeconds) -> set[str]:
-        """Return the servers that could take over from the node's own server.
+        """Return the other NATS servers that are healthy enough to take over from this node's server.
 
-        This uses only data that has already arrived, because a slow link would delay a request. A server is unfit if
-        its disk has stalled, or if it lags behind a leader. But lag behind the node's own server does not count,
-        because the node's own server is the likely cause.
+        A server must have answered in time, its disk must not be stalled, and it must not lag behind a leader. Lag
+        behind this node's server is excused, because this node's server is the likely cause.
+
+        Only reports that have already arrived are used, because a slow link would delay a new request.
         """
         unfit = {it.server for it in self.list_bulletins(now) if it.is_stalled or it.lags_behind - {self._server}}
         return self.list_answering() - unfit
 
     def are_quorum(self, sound: Iterable[str]) -> bool:
-        """Return whether `sound` are a quorum of every log without the node's own server."""
+        """Return whether the healthy servers in `sound` form a quorum for every log, without this node's server."""
         return is_dispensable(self._server, self.groups.values(), sound)
 
 
 class GuardPolicy:
-    """Decides about the node's own `server`, whose store is `directory`. `links` are the URLs of its neighbours."""
+    """Decides when to suspend or resume this node's NATS server, and when to make it step down as leader.
+
+    `server` is the server's name, and `directory` is where it stores its data. `links` are the URLs of the other
+    servers through which the node measures its own.
+    """
 
     def __init__(self, server: str, directory: str, partitions: Iterable[str], links: Collection[str]) -> None:
         self.stall: DiskStall | None = None
-        """The current disk stall, or None. A stall lasts for as long as the server is suspended because of it."""
+        """The current stall of the server's disk, or None.
+
+        If the server was suspended because of the stall, this stays set until the server is resumed.
+        """
         self.slowness: SlowServer | None = None
         self._server = server
         self._directory = directory
         self._peers = _Peers(server, partitions, links)
         self._suspension = StallPolicy()
         self._response: StallResponse | None = None
-        """How a fault is being handled, or None if there is none."""
+        """What the node is doing about its stalled disk or congested network, or None if there is no such fault."""
         self._owes_resume = False
-        """Whether the server has been suspended and not yet resumed.
+        """Whether this node has suspended its NATS server, and has yet to resume it.
 
-        It stays set if a resume does not find the server's process, so that the next round tries again.
+        It stays set if an attempt to resume does not find the server's process. The attempt is then repeated every
+        second.
         """
         self._syncs = Comparison()
         self._sync_s = 0.0
@@ -115,9 +133,9 @@ class GuardPolicy:
         self._network = NetworkPolicy(self._links.values())
         self._is_prompt_at_home = False
         self._lagging: set[str] = set()
-        """The servers that lag in any log in this round."""
+        """The servers that were behind the leader of any log at the latest check."""
         self._lagging_rounds: dict[str, int] = {}
-        """For each leader, the consecutive rounds in which this server has lagged behind it."""
+        """For each leader, the number of consecutive checks in which this node's server lagged behind it."""
 
     @property
     def is_sound(self) -> bool:
@@ -125,11 +143,11 @@ class GuardPolicy:
         return self._suspension.is_sound
 
     def list_unknown_groups(self) -> list[str]:
-        """Return the partitions whose servers are not known."""
+        """Return the partitions for which this node does not know yet which servers store the log."""
         return [partition for partition, group in self._peers.groups.items() if not group]
 
     def list_slow_servers(self, now: MonotonicSeconds) -> list[SlowServer]:
-        """Return the servers that this node and the others have found slow."""
+        """Return the slow NATS servers. Each node judges its own server, and tells the other nodes."""
         reported = (bulletin.slowness for bulletin in self._peers.list_bulletins(now))
         return [slowness for slowness in (self.slowness, *reported) if slowness is not None]
 
@@ -137,7 +155,8 @@ class GuardPolicy:
         """Record an observation, and return what to do about it."""
         match observation:
             case events.Started():
-                # Resume the server in any case. The previous indexer may have suspended it, and then been killed.
+                # Always resume the NATS server at start-up. An earlier run of this process may have suspended the
+                # server, and been killed before it could resume it.
                 return [events.Resume()]
             case events.Stopped():
                 return [events.Resume()] if self._owes_resume else []
@@ -186,7 +205,7 @@ class GuardPolicy:
             case _:
                 assert_never(observation)
 
-    # --- a round
+    # --- a round: the check that runs once per second
 
     @property
     def _has_network_fault(self) -> bool:
@@ -211,15 +230,18 @@ class GuardPolicy:
     def _observe_logs(self, logs: Mapping[str, LogInfo]) -> None:
         for partition, info in logs.items():
             self._peers.groups[partition] = info.list_servers()
-        # Take lag only from the logs whose leader has a quorum. A leader that is cut off reports even healthy followers
-        # as lagging.
+        # Find the lagging followers, but ignore the reports of leaders that have no quorum. Such a leader may itself be
+        # cut off, and then reports even healthy followers as lagging.
         working = [info for info in logs.values() if info.shows_quorum]
         self._lagging = {server for info in working for server in info.list_lagging()}
         leaders = {str(info.leader) for info in working if self._server in info.list_lagging()}
         self._lagging_rounds = {leader: self._lagging_rounds.get(leader, 0) + 1 for leader in leaders}
 
     def _seek_quorum(self, ended: events.RoundEnded, now: MonotonicSeconds) -> list[Action]:
-        """Find out whether the other servers are a quorum of every log, if that matters in this round."""
+        """Find out whether the other servers form a quorum for every log, and suspend or resume this node's server.
+
+        The question is skipped unless this node has a fault, or its server is suspended.
+        """
         if not self._suspension.needs_decision:
             return self._apply_decision(now)
         if self._has_network_fault or self._suspension.blames_link:
@@ -237,7 +259,7 @@ class GuardPolicy:
 
     def _apply_decision(self, now: MonotonicSeconds) -> list[Action]:
         if self._suspension.suspends:
-            return [events.Suspend()]  # repeat it in each round, because the server may have been restarted
+            return [events.Suspend()]  # suspend again every time, because the server may have been restarted
         send_bulletin = self._conclude_round(StallResponse.NEEDED if self._has_fault else None, now)
         return [events.Resume(), send_bulletin] if self._owes_resume else [send_bulletin]
 
@@ -269,8 +291,8 @@ class GuardPolicy:
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
         for link in self._links.values():
-            # An infinite time means that the server does not answer at all. Do not report that as slowness, because
-            # other health checks report it.
+            # Report slow round trips only if their time is finite. An infinite time means that the server does not
+            # answer at all, which other health checks report.
             if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):
                 return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
         return None
@@ -278,14 +300,15 @@ class GuardPolicy:
     def _describe(self, cause: SlowCause, times: Comparison) -> SlowServer:
         return SlowServer(self._server, cause, round(1000 * times.own_s), math.ceil(1000 * times.majority_s))
 
-    # --- a link test
+    # --- a link test: checking the bandwidth to another node's server
 
     def _plan_link_test(self, link: str) -> list[Action]:
         if not self._network.needs_transfers:
             return []
         if self._suspension.suspends:
-            # Test only this node's own link. The server is already suspended, so the one question is whether that link
-            # has recovered, and no comparison with a neighbour is needed.
+            # Test only this node's link, without a second test between two other nodes. That second test serves to
+            # decide who is at fault. But the server is already suspended, so the only question is whether this node's
+            # link has recovered.
             return [events.ProbeLink(link, neighbour=None)]
         return [events.ProbeLink(link, self._peers.name_neighbour(link))]
 
@@ -294,14 +317,14 @@ class GuardPolicy:
         link.observe_transfers(tested.has_passed, tested.have_others_passed)
         return events.Pause(_PAUSE_S if link.is_cleared and not link.awaits_confirmation else ROUND_S)
 
-    # --- a handover
+    # --- a handover: moving the leaderships away from a slow server
 
     @property
     def _should_hand_over(self) -> bool:
         return self._network.should_hand_over or self._syncs.is_slow
 
     def _choose_successors(self, partitions: Collection[str], now: MonotonicSeconds) -> dict[str, list[str]]:
-        if not self._should_hand_over:  # check again, because listing the leaderships can take a long time
+        if not self._should_hand_over:  # the server may have recovered while its leaderships were being listed
             return {}
         peers = self._peers
         fast = peers.list_fit(now) - {bulletin.server for bulletin in peers.list_bulletins(now) if bulletin.hands_over}

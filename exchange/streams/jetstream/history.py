@@ -1,7 +1,10 @@
-"""The JetStream engine's `History`. It reads a range of records by folding the log from the nearest index entry.
+"""Reads past records on the JetStream engine, through the `History` interface.
 
-The `History` interface is synchronous, so the logs are read on a thread with its own event loop and NATS connection. A
-history sees the logs as they were at the last `refresh`. This is its *view*.
+To read a range of records, a history loads the fold from the last index entry before the range, and applies the log's
+messages from there.
+
+The interface is synchronous, so the logs are read on a thread with its own event loop and NATS connection. A history
+sees the logs as they were at the last `refresh`. This is its *view*.
 """
 
 import asyncio
@@ -30,24 +33,25 @@ from exchange.streams.jetstream.messages import NatsLogEntry
 from exchange.streams.jetstream.stream_reader import StreamReader
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
-"""The number of folds that are cached per partition, and the distance in records within which one is reused.
+"""The number of cached cursors per partition, and the maximum distance, in records, for reusing a cursor.
 
-Each read caches the fold at which it ended. A later read continues from that fold if it starts at most _NEAR_RECORDS
-records further on.
+A cursor is the fold at the point where a read ended. A later read continues from a cursor if it starts at most
+_NEAR_RECORDS records further on. That saves a search of the index.
 """
 _CACHED_BATCHES = 4
-"""The number of recent reads whose first batch is cached.
+"""The number of fetched batches of messages to cache. Only the first batch of each read is cached.
 
-The cache serves a binary search over the records, whose last ten steps all read the same batch.
+The cache speeds up a binary search over the records, because the last ten steps of such a search all read the same
+batch.
 """
 _UNAVAILABLE_S = 15.0
-"""How long a read is retried. It outlasts a leader election."""
+"""The seconds for which a failed read is retried. This is longer than a leader election takes."""
 _RETRY_S, _CONNECTING_S = 0.1, 0.002
 _Result = TypeVar("_Result")
 
 
 class FoldedHistory(ABC):
-    """Derives the records of `partitions` from their logs. A subclass reads the logs from the servers or a backup."""
+    """Computes the records of `partitions` from their log messages. A subclass reads those from NATS or a backup."""
 
     def __init__(self, partitions: Iterable[str]) -> None:
         self._cursors = {name: deque[PartitionFold](maxlen=_CURSORS) for name in partitions}
@@ -63,12 +67,12 @@ class FoldedHistory(ABC):
         return _split_runs(self.runs(partition, first, end, lambda _: True))
 
     def runs(self, partition: str, first: Position, end: End, wants: Callable[[str], bool]) -> Iterator[ReadRun]:
-        """Iterate over the runs of the selected streams."""
+        """Iterate over a partition's runs of records from `first` to `end`, in the streams that `wants` accepts."""
         runs = self._read_range(partition, first, min(end, self.partitions[partition].end))
         return (run for run in runs if wants(run.stream))
 
     def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
-        """Iterate over the records that contain a pattern."""
+        """Iterate over the records from `first` to `end` whose payload contains any of `patterns`."""
         runs = self.runs(partition, first, end, lambda _: True)
         candidates = (run for run in runs if _contains_any(b"".join(run.payloads), patterns))
         return (record for record in _split_runs(candidates) if _contains_any(record.payload, patterns))
@@ -93,7 +97,7 @@ class FoldedHistory(ABC):
             fold = self._find_fold(partition, lambda fold: fold.end <= first)
         else:
             index = next(index for index, cursor in enumerate(cursors) if cursor is fold)
-            del cursors[index]  # by identity, because `remove` might delete another fold that is equal
+            del cursors[index]  # not `remove`, which compares by value and might delete another, equal fold
         for entries in self._read_batches(partition, fold.sequence):
             for entry in entries:
                 for run in fold.apply(entry):
@@ -105,7 +109,11 @@ class FoldedHistory(ABC):
                     return
 
     def _read_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
-        """Yield a stream's runs. Whenever a batch has none, use the index to skip ahead to the stream's next record."""
+        """Yield one stream's runs of records, at least from the stream position `first` to `end`.
+
+        Whenever a batch of the log has no record of the stream, use the index to skip ahead to the stream's next
+        record.
+        """
         fold = PartitionFold(partition)
         while True:
             found = self._find_fold(partition, partial(_is_before, stream, max(first, fold.end_of(stream))))
@@ -120,25 +128,29 @@ class FoldedHistory(ABC):
 
     @abstractmethod
     def _fetch_floor(self, partition: str) -> Floor:
-        """Return the current floor."""
+        """Return the partition's current floor, below which retention removes messages."""
 
     @abstractmethod
     def _read_startup_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
-        """Yield at least the runs from `first` to `end` of a start-up stream, including those below the floor."""
+        """Yield the records of a start-up stream, such as reference data, from the stream position `first` to `end`.
+
+        Retention never removes these streams, so the range may lie below the floor. The runs may extend beyond the
+        range.
+        """
 
     @abstractmethod
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
-        """Do what `NatsLogReader.find_fold` does."""
+        """Return the fold of the last index entry for which `accepts` is true. See `NatsLogReader.find_fold`."""
 
     @abstractmethod
     def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
-        """Yield the entries after `sequence`, up to the end of the view."""
+        """Yield the log's messages after `sequence` in batches, up to the last message that this history has seen."""
 
 
 class JetStreamHistory(FoldedHistory):
-    """Reads the logs of `partitions` as the NATS user `process`, and omits partitions that have no log.
+    """Reads the past records of `partitions` from a running NATS cluster. Partitions without a log are left out.
 
-    Use it from one thread at a time.
+    `process` is the user name with which it logs in to NATS. Use a history from only one thread at a time.
     """
 
     def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
@@ -149,13 +161,13 @@ class JetStreamHistory(FoldedHistory):
         try:
             self.refresh()
         except BaseException:
-            # Stop the thread here. The exception's traceback keeps this object alive, so the finalizer would not stop
-            # the thread.
+            # Stop the reader thread explicitly. It normally stops when this object is freed, but the exception's
+            # traceback keeps this object alive.
             self._thread.stop()
             raise
 
     def refresh(self) -> None:
-        """Extend the view to the current ends of the logs. Raises LogNotFoundError or another LogError."""
+        """Make the records stored since the last refresh readable. Raises LogNotFoundError or another LogError."""
         self._batches.clear()
         calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
         try:
@@ -167,24 +179,25 @@ class JetStreamHistory(FoldedHistory):
             raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._venue}")
         created = list_created_partitions(found[COMMAND][0]) if COMMAND in found else set()
         for name in sorted((created | self._folds.keys()) & (calls.keys() - found.keys())):
-            # This log should exist, but was not found. Ask again before reporting it as deleted. An indexer may have
-            # created it just after the first request, and before the command partition's list of logs was read.
+            # This log was not found, although it was seen before or the command partition lists it as created. Ask
+            # again before reporting it as deleted. The requests above run concurrently, so an indexer may have created
+            # and listed the log just after it was looked for.
             if (captured := self._thread.submit(name, partial(_capture, None)).result()) is None:
                 raise deleted_log_error(self._venue, name)
             found[name] = captured
         self._set_view({name: fold for name, (_, fold) in found.items()})
 
     def copy_fold(self, partition: str) -> PartitionFold:
-        """Return the state of a partition's log at the end of the view."""
+        """Return a copy of a partition's fold, as of the last `refresh`."""
         return copy_fold(self._folds[partition])
 
     def find_floors(self) -> dict[str, StoredPartition]:
-        """See `MovableHistory`."""
+        """Return the state at the floor of each partition from which retention has removed records."""
         floors = {name: self._fetch_floor(name).fold for name in self.partitions}
         return {name: _describe(fold) for name, fold in floors.items() if fold.end}
 
     def read_payloads(self, partition: str, stream: str, first: StreamPosition, end: StreamEnd) -> list[bytes]:
-        """See `MovableHistory`."""
+        """Return a stream's payloads from `first` to `end`, including any that retention has kept below the floor."""
 
         async def read(log: NatsLogReader) -> list[bytes]:
             reader, payloads = StreamReader(log), list[bytes]()
@@ -209,7 +222,11 @@ class JetStreamHistory(FoldedHistory):
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()
 
     def _read_batches(self, partition: str, sequence: int) -> Iterator[list[NatsLogEntry]]:
-        """Yield the batches after `sequence`. Prefetch the next batch, but only once the caller wants a second one."""
+        """Yield the log's messages after `sequence` in batches.
+
+        From the second batch on, the next batch is prefetched while the caller handles the current one. Prefetching
+        starts only then, because a short read needs just one batch.
+        """
         last = self._folds[partition].sequence
         assert sequence < last, "callers read only records that are in the view"
 
@@ -232,7 +249,10 @@ class JetStreamHistory(FoldedHistory):
 
 
 async def _capture(fold: PartitionFold | None, log: NatsLogReader) -> tuple[LogInfo, PartitionFold] | None:
-    """Return a log's info and its current state, or None if it does not exist. May advance `fold` in place."""
+    """Return the leader's info about a log, and the fold at the log's current end. Return None if there is no log.
+
+    `fold` is the result of an earlier call, if any. If it is recent enough, it is updated in place and returned.
+    """
     try:
         info = await log.fetch_info()
     except LogMissingError:
@@ -273,7 +293,7 @@ def _split_runs(runs: Iterable[ReadRun]) -> Iterator[Record]:
 
 
 class _Worker:
-    """A running thread, with its event loop and connection."""
+    """The background thread that reads the logs, with its own event loop and NATS connection."""
 
     def __init__(self, address: JetStreamAddress, process: str) -> None:
         self.loop = asyncio.SelectorEventLoop()
@@ -296,14 +316,15 @@ class _Worker:
             await self._stopping.wait()
             await self._connection.close()
             if self._connection.failed.done():
-                self._connection.failed.exception()  # mark it as retrieved, because `read` reports the failure
+                self._connection.failed.exception()  # stop asyncio from logging the error, because `read` reports it
 
         with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
             runner.run(stay_connected())
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self._stopping.set)
-        # A thread cannot join itself. The garbage collector can call this method on any thread, even the worker's own.
+        # Wait for the thread to end, unless this is that very thread, which cannot join itself. That can happen because
+        # the garbage collector may call this method on any thread.
         if threading.current_thread() is not self._thread:
             self._thread.join()
 
@@ -315,7 +336,8 @@ class _Worker:
             try:
                 return await read(self._logs[partition])
             except ConnectionError as error:
-                # Give up at once if no server has ever accepted a connection, because the cluster is then stopped.
+                # Give up after the deadline. Give up at once if every server has been tried and none has ever accepted
+                # a connection, because the cluster is then probably not running.
                 if (connection.is_cluster_unreachable and not connection.generation) or self.loop.time() > deadline:
                     reason = connection.reason or f"{reason_of(error)}; check that a quorum of NATS servers is running"
                     raise LogError(reason, retryable=True) from None
@@ -324,7 +346,7 @@ class _Worker:
 
 
 class PendingRead(Generic[_Result]):
-    """A read that has been submitted."""
+    """The future result of a read that runs on the background thread."""
 
     def __init__(self, future: Future[_Result]) -> None:
         self._future = future
@@ -335,7 +357,7 @@ class PendingRead(Generic[_Result]):
 
     def cancel(self) -> None:
         """Abandon the read, if it has not finished."""
-        with suppress(RuntimeError):  # the loop is closed
+        with suppress(RuntimeError):  # raised if the thread's event loop is already closed
             self._future.cancel()
 
 
@@ -346,23 +368,25 @@ class ReaderThread:
         self._address = address
         self._process = process
         self._workers: list[_Worker] = []
-        """The running worker, if any. It is in a list so that the finalizer can reach it without keeping `self` alive.
+        """The running worker, as a list of at most one item.
+
+        The finalizer holds this list, so that it can stop the worker without a reference that would keep `self` alive.
         """
         weakref.finalize(self, _stop_workers, self._workers)
 
     def __reduce__(self) -> tuple[type["ReaderThread"], tuple[JetStreamAddress, str]]:
-        """Let a history be pickled for another process, where it starts a thread of its own."""
+        """Pickle only the settings, so that a history can be sent to another process and start a thread there."""
         return ReaderThread, (self._address, self._process)
 
     def submit(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
-        """Start a read of a partition's log. It is repeated after a ConnectionError, for a limited time."""
+        """Start to run `read` on the background thread. After a ConnectionError, it is retried for a limited time."""
         if not self._workers:
             self._workers.append(_Worker(self._address, self._process))
         (worker,) = self._workers
         return PendingRead(asyncio.run_coroutine_threadsafe(worker.read(partition, read), worker.loop))
 
     def stop(self) -> None:
-        """Disconnect and end the thread, until the next read."""
+        """Disconnect and end the thread. The next read starts a new thread."""
         _stop_workers(self._workers)
 
 
