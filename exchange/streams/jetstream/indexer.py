@@ -1,4 +1,7 @@
-"""The indexer: creates and checks a venue's logs, appends their index entries and reports their state."""
+"""The indexer: creates and checks a venue's JetStream logs, reports their state, and appends their index entries.
+
+An index entry is a saved copy of a partition's state (its fold). It lets a reader start in the middle of the log.
+"""
 
 import asyncio
 import secrets
@@ -51,45 +54,55 @@ from exchange.telemetry.status import (
 )
 
 _POLL_S = 0.1
-"""The time without news from a log's leader after which the indexer polls the log.
+"""The seconds without a message from a log's leader after which the indexer polls the leader for the log's end.
 
-The connection checks for such silence twice a second. This value is shorter, so every check polls all logs.
+The timeout is checked only twice a second. It is shorter than that, so in effect every log is polled twice a second.
 """
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
-"""The interval between checks of the logs, and how long a SuspectedLogError must persist before it is raised."""
+"""The seconds between two checks of the logs, and the seconds for which a SuspectedLogError is retried."""
 _SHORTENED_S = 30.0
-"""How long a log may seem to end before a message that this indexer has read. After that, the indexer fails.
+"""The grace period, in seconds, before the indexer fails because a log has lost its last messages.
 
-The delay allows for a deposed leader, which reports an outdated end until it steps down.
+The sign of such a loss is that the leader reports a last sequence number below one that the indexer has already read.
+But a leader that has been replaced reports an outdated number too, until it steps down.
 """
 _IDLE_S = 3600.0
-"""The interval at which an idle log gets an index entry.
+"""The seconds without any new message after which the indexer appends an index entry to a log anyway.
 
-If a log had no message for a long time, the fold would mistake the next message's timestamp for a jump of the leader's
-clock.
+Readers derive venue time from the timestamps of a log's messages. They would mistake a very long pause between two
+messages for a jump of the leader's clock.
 """
 _EXCERPT_RETRY_S = 30.0
-"""The interval between attempts to store excerpts. Each attempt also appends an index entry."""
-_SUMMARIES = "summaries"
-"""The last token of the subject on which an indexer receives summaries.
+"""The seconds to wait before retrying a failed write of excerpts (cached copies of commands and reference data).
 
-The subject is built with `Subjects.owner`, with this token in place of the instance. Every NATS user may already
-publish on those subjects, so summaries need no permission of their own.
+Each retry also appends an index entry.
+"""
+_SUMMARIES = "summaries"
+"""The last token of the NATS subject on which indexers send each other summaries of their partitions' status.
+
+The subject is built with `Subjects.owner`, with this token in place of the instance ID. Every NATS user may already
+publish on the `owner` subjects, so summaries need no permission of their own.
 """
 _Result = TypeVar("_Result")
 log = logger()
 
 
 class _IndexedPartition:
-    """Tails one partition, counts its records and appends its index entries, unless its tailer is paused."""
+    """The indexer's work on one partition: reads the log, counts its records and appends its index entries.
+
+    This work pauses if the partition is assigned to other indexers, for as long as they keep up with the log.
+    """
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.tailer = LogTailer(connection, name, self, _POLL_S)
         self.appended, self.absorbed = StreamCounts(name), StreamCounts(name)
         self.differences: dict[str, int] = {}
-        """The first position at which replicas differed, by stream."""
+        """For each stream whose two replicas have computed different records, the position of the first difference."""
         self.merger: SummaryMerger | None = None
-        """Merges the summaries from other indexers. It is None if the partition is assigned to this indexer."""
+        """Merges the summaries of the partition's status that other indexers send.
+
+        It is None if the partition is assigned to this indexer, which then always reads the log itself.
+        """
         self._series = secrets.token_hex(8)
         self.entry_failures, self.excerpt_failures = FailureStreak(), FailureStreak()
         self._retry_excerpts_at: MonotonicSeconds = 0.0
@@ -122,16 +135,20 @@ class _IndexedPartition:
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
         is_due = is_index_entry_due(self._messages, self._bytes, self._index_bytes)
-        # Write an entry only if the fold has reached the log's end. Otherwise another indexer's entry may be among the
-        # messages that are still unread.
+        # Write an index entry only after reading to the log's end. Another indexer may have just written one, and that
+        # entry would be among the unread messages.
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._is_entry_due.set()
 
     def check_clock(self, now: MonotonicSeconds, accepts_clock: bool) -> None:
-        """Log when venue time starts or stops agreeing with the leader's clock, and give an idle log an index entry."""
+        """Keep the log's clock current, by requesting an index entry if the log has been idle.
+
+        Also report when venue time starts or stops differing from the clock of the log's leader.
+        """
         clock = self.tailer.fold.clock
-        # While the leader's clock looks wrong, give an idle log an index entry every few seconds. The fold sees that
-        # clock only in the timestamps of new messages, so it could not otherwise notice a correction.
+        # While the leader's clock looks wrong, write an index entry to an idle log every few seconds instead of every
+        # hour. Readers see that clock only in the timestamps of new messages. Without a new message, they would not
+        # notice that the clock has been corrected.
         is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
         if now - self._active_at > (_IDLE_S if is_plausible else _CHECK_S / 2) and self._connection.connected:
             self._is_entry_due.set()
@@ -139,25 +156,31 @@ class _IndexedPartition:
             self._clock_agreed = clock.agrees
             if clock.agrees:
                 log.info("clock agrees", partition=self.tailer.fold.partition)
-            elif accepts_clock:  # not an error, because this venue accepts clock steps without an operator
+            elif accepts_clock:  # not an error: this venue is configured to accept clock steps automatically
                 log.info("clock stepped", partition=self.tailer.fold.partition)
             else:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
     def check_excerpts(self, now: MonotonicSeconds) -> None:
-        """Schedule a rewrite of the excerpts if the last attempt failed, or if retention is about to remove them."""
+        """Schedule a rewrite of the excerpts, which are cached copies of the partition's commands and reference data.
+
+        A rewrite is due if the last write failed, or if retention is about to remove an excerpt. The excerpts are
+        written just before each index entry, so this requests an index entry.
+        """
         is_retry_due = self.excerpt_failures.reason and now >= self._retry_excerpts_at
         if is_retry_due or has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
             self._is_entry_due.set()
 
     async def index_forever(self) -> None:
-        """Append an index entry whenever one is due. The tailer must be open."""
+        """Append an index entry whenever one is due. Call this only after the log has been read to its end."""
         reader = self.tailer.log
         if needs_excerpts(await retry_until_connected(reader.find_fold), reader.floor.fold):
-            self._is_entry_due.set()  # excerpts are missing after a restore, or if an earlier release indexed the log
+            # Write an index entry at once, because that also writes the excerpts (cached copies of commands and
+            # reference data). They are missing after a restore, or if an earlier release indexed the log.
+            self._is_entry_due.set()
         while True:
             await self._is_entry_due.wait()
-            if self.tailer.is_paused:  # a paused tailer's fold is out of date, so write no entry
+            if self.tailer.is_paused:  # another indexer is reading the log, so this indexer's fold is out of date
                 self._is_entry_due.clear()
                 continue
             await self._update_excerpts()
@@ -172,7 +195,11 @@ class _IndexedPartition:
                 self._is_entry_due.clear()
 
     async def _update_excerpts(self) -> None:
-        """Try once to store the excerpts. They are only a cache, so a failure must not prevent the index entry."""
+        """Try once to store the excerpts, which are cached copies of the partition's commands and reference data.
+
+        A failure is logged and not raised. Readers can do without the cache, so the caller still writes its index
+        entry.
+        """
         fold = self.tailer.fold
         try:
             await update_excerpts(self._connection, self.tailer.log, fold)
@@ -204,7 +231,11 @@ class _IndexedPartition:
             raise self.tailer.log.missing_error(info.state.last_seq + 1, sequence + 1)
 
     async def stand_by_forever(self) -> None:
-        """Read the partition only while no other indexer sends recent summaries of it. The tailer must be open."""
+        """Act as a backup for the indexers to which this partition is assigned.
+
+        While their summaries show that they keep up with the log, this indexer does not read it. Otherwise it takes
+        over the reading and indexing. Call this only after the log has been read to its end.
+        """
         tailer = self.tailer
         merger = self.merger = SummaryMerger(self.summarize_own())
         while True:
@@ -229,11 +260,11 @@ class _IndexedPartition:
             log.info("indexing taken over", partition=self.tailer.log.partition)
 
     def summarize(self) -> Summary:
-        """Return the partition's summary, merged from this indexer's own reading and the other indexers' summaries."""
+        """Return the partition's status, based on this indexer's own reading and on other indexers' reports."""
         return self.summarize_own() if self.merger is None else self.merger.summarize()
 
     def summarize_own(self) -> Summary:
-        """Return a summary of what this indexer has read itself."""
+        """Return the partition's status, based only on the messages that this indexer has read itself."""
         return Summary(
             indexer=self._connection.process,
             series=self._series,
@@ -262,7 +293,10 @@ class _IndexedPartition:
 
 
 class Indexer:
-    """Maintains the logs of a venue. `failed` completes with a LogError if a log or a server is unusable."""
+    """Creates, checks and indexes a venue's JetStream logs, and applies retention to them.
+
+    The future `failed` completes with a LogError if a log or a server is unusable.
+    """
 
     def __init__(
         self,
@@ -274,9 +308,10 @@ class Indexer:
         may_be_new: bool = True,
         on_logs_ready: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """`on_logs_ready` is called before any other process may use the logs.
+        """Create the indexer. It does not connect until `start`.
 
-        Its argument is the venue ID that is derived from the creation time of the command partition's log.
+        `on_logs_ready` is called once the logs exist, and before any other process may use them. Its argument is a
+        venue ID, derived from the time at which the command partition's log was created.
         """
         self._may_be_new = may_be_new
         self._on_logs_ready = on_logs_ready
@@ -295,14 +330,18 @@ class Indexer:
         self.failed = self._connection.failed
 
     def start(self, partitions: Sequence[str], indexers: Collection[str] = ()) -> None:
-        """Connect, open `partitions`, and keep checking all logs. The venue's `indexers` share the reading."""
+        """Connect to NATS, create any new logs of `partitions`, and keep indexing and checking the logs.
+
+        `indexers` names all of the venue's indexers. The partitions are divided among them for reading.
+        """
         self._connection.start()
         self._connection.spawn(self._run(partitions, {self._connection.process, *indexers}))
 
     def watch_store(self, server: str, directory: Path, config: Path, name_indexer: Callable[[str], str]) -> None:
-        """Watch the node's own server, whose config file is `config`, and act if it is full, stalled or slow.
+        """Monitor this node's NATS server, and intervene if its disk is full or stalled, or if the server is slow.
 
-        `name_indexer` returns the name of the indexer on a server's node.
+        `directory` is the server's store, and `config` is its config file. `name_indexer` maps a server's name to the
+        name of the indexer on the same node.
         """
         self._watcher = StoreWatcher(self._connection, server, directory, self._limits.log_free_bytes)
         self._guard = ServerGuard(self._connection, self._tailers, self._watcher, config, name_indexer)
@@ -335,8 +374,9 @@ class Indexer:
     def _share_reading(self, indexers: set[str]) -> None:
         """Divide the reading of the partitions among the indexers.
 
-        This indexer reads the partitions that are assigned to it, and sends their summaries to the indexers that do not
-        read them. For every other partition, it stands by in case the summaries stop arriving.
+        Each partition is assigned to a few indexers. They read its log, and send a summary of its status to all other
+        indexers twice a second. An indexer to which the partition is not assigned reads the log only if those summaries
+        stop arriving.
         """
         connection, wanted = self._connection, dict[str, list[_IndexedPartition]]()
         for name, assigned in assign_indexers(self._partitions, indexers).items():
@@ -350,24 +390,28 @@ class Indexer:
 
     def _send_summaries(self, indexer: str, partitions: Sequence[_IndexedPartition]) -> None:
         message = msgspec.msgpack.encode([partition.summarize_own() for partition in partitions])
-        if len(message) <= self._connection.max_payload:  # without summaries, `indexer` reads the logs itself
+        # Drop a message that is too large to send. That is safe: if `indexer` gets no summaries, it reads the logs
+        # itself.
+        if len(message) <= self._connection.max_payload:
             self._connection.publish(self._connection.subjects.owner(indexer, _SUMMARIES), message)
 
     async def _on_summaries(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             for summary in msgspec.msgpack.decode(message.data, type=list[Summary]):
-                # Ignore the summary of a partition that is unknown here, or that is assigned to this indexer. Indexers
-                # can disagree about the assignments while a new config is being rolled out.
+                # Ignore the summary if this indexer does not know the partition, or always reads it itself. Such a
+                # summary can arrive during the rollout of a new config, when the indexers disagree about who reads
+                # which partition.
                 partition = self._partitions.get(summary.partition.name)
                 if partition is not None and partition.merger is not None:
                     partition.merger.add(summary)
 
     async def _open(self, partitions: Sequence[str]) -> None:
-        """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
+        """Create the logs of new partitions, and wait until every log has been read to its end. Raises LogError."""
         check_id = partial(check_venue_id, self._connection)
-        await self._retry(check_id)  # check the ID first, so that another venue's config creates no logs
+        await self._retry(check_id)  # check the venue ID first, so as not to add logs to another venue's cluster
         await self._retry(partial(prepare_logs, self._connection, partitions, self._may_be_new))
-        self._on_logs_ready(await self._retry(check_id))  # check again, in case the logs did not exist before
+        # Check the venue ID again. If the logs have only just been created, the first check had nothing to compare.
+        self._on_logs_ready(await self._retry(check_id))
         for name in partitions:
             self._partitions[name] = _IndexedPartition(self._connection, name)
             self._tailers[name] = self._partitions[name].tailer
@@ -376,7 +420,10 @@ class Indexer:
                 await self._tailers[name].known.wait_for_change()
 
     async def _retry(self, check: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Check the server, run `check` and return its result. Retry after transient errors. Raises LogError."""
+        """Check that the NATS server is usable, and then return the result of `check`. Raises LogError.
+
+        Both steps are retried after a transient error.
+        """
         loop, suspected_at = asyncio.get_running_loop(), None
         while True:
             try:
@@ -400,7 +447,7 @@ class Indexer:
         return None if self._watcher is None else self._watcher.status
 
     def status(self) -> IndexerStatus:
-        """Return the document for the status socket."""
+        """Return the indexer's status, which the process reports on its status socket."""
         reasons = (tailer.reason for tailer in self._tailers.values())
         reason = self._connection.reason or next(filter(None, reasons), "" if self.is_ready else self._reason)
         opened = {name: partition for name, partition in self._partitions.items() if partition.tailer.is_open}

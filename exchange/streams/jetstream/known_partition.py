@@ -1,8 +1,9 @@
-"""What a process knows of one partition, and how the rest of the process learns of changes.
+"""Holds a process's current state of one partition, and notifies the rest of the process when that state changes.
 
-A process knows the partition's fold. A filtered tailer also applies new messages to single streams, before the fold has
-reached those messages (`streams_ahead.py`). A message can thus be applied twice: first to its stream alone, and later
-by the fold. The listener gets the message only the first time.
+The state is mainly the partition's fold, which is the result of applying the log's messages in order. A process that
+reads only some streams can also apply a new message to its stream alone, before the fold has reached that message
+(`streams_ahead.py`). Such a message is applied twice: first to its stream, and later to the fold. The listener gets the
+message only the first time.
 
 Messages tend to arrive together, and a listener has work that it should do only once for all of them. So the messages
 that are applied in one iteration of the event loop form a batch. When a batch ends, the listener is told first, and
@@ -21,17 +22,21 @@ from exchange.streams.jetstream.streams_ahead import StreamsAhead
 
 
 class FoldListener(Protocol):
-    """Receives the entries that a tailer applies. An exception in either method fails the connection."""
+    """Is notified of each log message that the process applies. An exception in either method fails the connection."""
 
     def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
-        """Handle an entry that has just been applied, and the records that it appended."""
+        """Handle a log message that has just been applied. `runs` has the records that it appended, if any."""
 
     def on_batch_end(self) -> None:
-        """Do the work that is needed once per batch. `on_entry` has been called for each entry of the batch."""
+        """Handle the end of a batch, after `on_entry` has been called for all messages of one event loop iteration."""
 
 
 class KnownPartition:
-    """A partition's fold, and the streams that are ahead of it. Do not cache `fold`, because it can be replaced."""
+    """The state of one partition, as far as this process has read its log.
+
+    `fold` is the state of the whole partition, up to some message. `ahead` has the newer state of single streams, to
+    which later messages have already been applied. Do not keep a reference to `fold`, because it can be replaced.
+    """
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener) -> None:
         self.fold = PartitionFold(partition)
@@ -44,22 +49,22 @@ class KnownPartition:
 
     @property
     def latest_sequence(self) -> int:
-        """The sequence number of the latest message that has been applied, by the fold or ahead of it."""
+        """The sequence number of the latest message that has been applied, to the whole fold or to a single stream."""
         sequence, _ = self.ahead.find_latest(self.fold)
         return sequence
 
     def state_of(self, stream: str) -> StreamFold:
-        """Return the latest known state of a stream. It is up to date only if the tailer follows that stream."""
+        """Return a stream's latest known state. It may be stale unless this process receives that stream's messages."""
         return self.ahead.cursor_of(self.fold, stream).state
 
     def sequence_of(self, stream: str) -> int:
         """Return the sequence number up to which all of a stream's messages have been applied."""
         return self.ahead.cursor_of(self.fold, stream).sequence
 
-    # --- changing it
+    # --- applying messages
 
     def apply(self, entry: NatsLogEntry) -> None:
-        """Apply the fold's next entry. An entry that the fold has already passed is ignored."""
+        """Apply the log's next message to the fold, and notify the listener. Ignore a repeated message."""
         if entry.sequence <= self.fold.sequence:
             return
         runs = self.fold.apply(entry)
@@ -68,7 +73,11 @@ class KnownPartition:
         self._open_batch()
 
     def try_apply_ahead(self, stream: str, entry: NatsLogEntry, predecessor: int) -> bool:
-        """Apply a new entry to its stream alone. Return False if it must be left to the fold."""
+        """Try to apply a new message to its own stream, without waiting for the partition's fold to reach it.
+
+        `predecessor` is the sequence number of the stream's previous message. Return False if the message cannot be
+        applied yet, for example because the previous message is missing.
+        """
         runs = self.ahead.try_apply(self.fold, stream, entry, predecessor)
         if runs is None:
             return False
@@ -77,7 +86,7 @@ class KnownPartition:
         return True
 
     def skip_to(self, later: PartitionFold) -> None:
-        """Replace the fold with a later one. The listener does not get the entries in between."""
+        """Jump ahead to the fold of a later point in the log. The listener does not get the skipped messages."""
         self.fold = later
         self._open_batch()
 
@@ -99,7 +108,7 @@ class KnownPartition:
     # --- waiting for a change
 
     async def wait_for_change(self, timeout_s: float | None = None) -> None:
-        """Wait for the end of the next batch, for a failed read, or for `timeout_s`."""
+        """Wait until more messages have been applied, a read of the log has failed, or `timeout_s` has passed."""
         waiter: asyncio.Future[None] = self._loop.create_future()
         self._waiters.add(waiter)
         try:
@@ -114,7 +123,7 @@ class KnownPartition:
             await self.wait_for_change(deadline - self._loop.time())
 
     def wake_waiters(self) -> None:
-        """End every `wait_for_change`."""
+        """Wake all tasks that are waiting in `wait_for_change`."""
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(None)

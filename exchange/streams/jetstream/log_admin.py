@@ -1,8 +1,8 @@
-"""Creates a venue's logs, and checks that they and the servers are fit for use. Several indexers may do so at once.
+"""Creates a venue's logs, and checks that the logs and the servers are usable. Several indexers may do so at once.
 
-A deleted log must not be created again, because its positions would restart at 0. To tell a deleted log from that of a
-new partition, the command partition's log is created first. Its metadata lists each other log once that log exists. If
-a listed log is missing, it has been deleted, which is an error.
+A deleted log must not be created again, because its positions would restart at 0. So a missing log must be told apart
+from the log of a new partition. For this, the command partition's log is created first. Each other log is added to a
+list in the command log's metadata once it exists. If a listed log is missing, it has been deleted, which is an error.
 """
 
 import asyncio
@@ -44,11 +44,14 @@ _DEFAULTS: dict[str, object] = {
     "subject_transform": None,
     "sources": None,
 }
-"""The settings that must keep their defaults, because other values remove, reject or add messages."""
+"""The JetStream stream settings that a log must leave at their defaults, each with its default value.
+
+With other values, the server could remove, reject or add messages.
+"""
 
 
 def build_log_config(address: JetStreamAddress, partition: str) -> dict[str, object]:
-    """Return the request that creates a partition's log. The server never removes a message from it unasked."""
+    """Return the JetStream stream config of a partition's log. It sets no age or size limit, so nothing expires."""
     subjects, identity = Subjects(address.venue), {VENUE_ID: address.venue_id} if address.venue_id else {}
     return {
         "name": subjects.log_name(partition),
@@ -84,18 +87,18 @@ def check_log_config(address: JetStreamAddress, partition: str, info: LogInfo) -
 
 
 def list_created_partitions(command: LogInfo) -> set[str]:
-    """Return the partitions whose logs must exist, according to the command partition's log."""
+    """Return the partitions whose logs have been created. The metadata of the `command` log lists them."""
     return set(command.config["metadata"].get(_CREATED, "").split())
 
 
 def add_created_partitions(command: LogInfo, partitions: Iterable[str]) -> dict[str, object]:
-    """Return the config of the command partition's log, with `partitions` added to its list of created logs."""
+    """Return the `command` log's config, with `partitions` added to the metadata that lists all created logs."""
     created = " ".join(sorted(list_created_partitions(command).union(partitions)))
     return command.config | {"metadata": command.config["metadata"] | {_CREATED: created}}
 
 
 def deleted_log_error(venue: str, partition: str) -> LogError:
-    """Build the error for a log that is missing from a venue that has run."""
+    """Build the error for a partition's log that once existed and has been deleted."""
     return LogError(
         f"JetStream stream {Subjects(venue).log_name(partition)} has been deleted, but venue {venue} has other logs; "
         "restore it from a backup"
@@ -107,7 +110,7 @@ class SuspectedLogError(LogError):
 
 
 class JetStreamDisabledError(SuspectedLogError):
-    """The server does not offer JetStream, as after its disk has filled up. This says nothing about the logs."""
+    """JetStream is disabled on the server, for example because its disk has filled up. The logs may be intact."""
 
 
 async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> NatsApiError | None:
@@ -123,7 +126,10 @@ async def hand_over_leadership(connection: Connection, partition: str, successor
 
 
 async def store_in_index(connection: Connection, partition: str, data: bytes) -> int:
-    """Store a message on a log's index subject, and return its sequence number. Raises ConnectionError."""
+    """Append a message to a log under the subject for index entries. Return its sequence number.
+
+    Raises ConnectionError.
+    """
     reply = await connection.request(connection.subjects.index(partition), data, _STORE_TIMEOUT_S)
     stored = msgspec.json.decode(reply, type=Acknowledgement)
     if stored.error is not None:
@@ -132,10 +138,10 @@ async def store_in_index(connection: Connection, partition: str, data: bytes) ->
 
 
 async def fit_in_message(connection: Connection, partition: str, content: bytes, *, is_split: bool = False) -> bytes:
-    """Return a single message that stands for `content`.
+    """Return the message to publish for `content`, which may exceed the server's size limit.
 
-    This is `content` itself if it fits. If it is too large, or if `is_split` is set, store it in parts and return the
-    head that lists them.
+    If `content` fits, return it unchanged. If it is too large, or if `is_split` is set, first store it in the log as
+    several parts. Then return a small message, the head, that lists the sequence numbers of the parts.
     """
     parts = split_into_parts(content, connection.max_payload, is_forced=is_split)
     sequences = [await store_in_index(connection, partition, part) for part in parts]
@@ -143,7 +149,10 @@ async def fit_in_message(connection: Connection, partition: str, content: bytes,
 
 
 async def check_server(connection: Connection, record_bytes: int) -> None:
-    """Raise LogError if the connected server cannot store the venue's messages, or ConnectionError."""
+    """Raise LogError if the connected server has JetStream disabled, or if its `max_payload` is too small.
+
+    Raises ConnectionError if the cluster does not answer.
+    """
     needed = max(record_bytes, MESSAGE_BYTES) + ENVELOPE_BYTES
     if connection.connected and connection.max_payload < needed:
         raise LogError(
@@ -166,9 +175,9 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
 async def check_venue_id(connection: Connection) -> str:
     """Check that the existing logs belong to this venue, and store the configured venue ID if they have none.
 
-    If the logs have no ID yet, only one ID may be stored: the one derived from the creation time of the command
-    partition's log. Return that derived ID, or "" if there are no logs. Raises ConnectionError, to be retried, or
-    LogError.
+    Logs without a stored ID accept only their *derived* ID, which is computed from the creation time of the command
+    partition's log. Return the derived ID, or "" if there are no logs. Raises LogError, or ConnectionError if the
+    caller should retry.
     """
     log, configured = NatsLogReader(connection, COMMAND), connection.address.venue_id
     command = await _find_log(log)
@@ -183,9 +192,10 @@ async def check_venue_id(connection: Connection) -> str:
 
 
 async def prepare_logs(connection: Connection, partitions: Collection[str], may_be_new: bool = True) -> None:
-    """Create the logs that have never existed, and check all logs. Raises ConnectionError, to be retried, or LogError.
+    """Create the logs of new partitions, and check that no existing log is misconfigured, truncated or deleted.
 
-    If the cluster has no logs at all, they are created only if `may_be_new` is set.
+    If the cluster has no logs at all, they are created only if `may_be_new` is set. Raises LogError, or ConnectionError
+    if the caller should retry.
     """
     venue, logs = connection.address.venue, {name: NatsLogReader(connection, name) for name in partitions}
     command = await _find_log(logs[COMMAND])
@@ -193,8 +203,8 @@ async def prepare_logs(connection: Connection, partitions: Collection[str], may_
     found = dict(zip(others, await asyncio.gather(*(_find_log(logs[name]) for name in others)), strict=True))
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
-    # Never create the first logs if the config has a cluster generation. The venue has then been restored or moved, and
-    # on empty logs it would issue its order and trade IDs a second time.
+    # A generation number in the config means that the venue has traded before, and is being restored or moved to this
+    # cluster. Do not create empty logs for it. On empty logs, the venue would reuse its order and trade IDs.
     if command is None and (generation := connection.address.generation):
         remedy = "run ordinal restore or ordinal move"
         raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; {remedy}")
@@ -227,20 +237,20 @@ async def _create_log(connection: Connection, log: NatsLogReader) -> LogInfo:
 
 
 async def delete_log(connection: Connection, log: NatsLogReader) -> None:
-    """Delete a log, if it exists. Raises ConnectionError, to be retried."""
+    """Delete a log, if it exists. Raises ConnectionError if the caller should retry."""
     error = await call_api(connection, f"STREAM.DELETE.{log.name}", None, _STORE_TIMEOUT_S)
     if error is not None and error.code != HTTPStatus.NOT_FOUND:
         raise ConnectionError(f"cannot delete JetStream stream {log.name}: {error.description}")
 
 
 async def configure_log(connection: Connection, action: str, log: NatsLogReader, config: object) -> None:
-    """Create or update a log. Raises ConnectionError, to be retried, or LogError."""
+    """Create or update a log. Raises LogError, or ConnectionError if the caller should retry."""
     failure = f"cannot {action.lower()} JetStream stream {log.name}"
     try:
         error = await call_api(connection, f"STREAM.{action}.{log.name}", config, _TIMEOUT_S)
     except ConnectionError as unanswered:
         raise ConnectionError(f"{failure}: {reason_of(unanswered)}") from unanswered
-    if error is None or error.err_code == _NAME_IN_USE:  # another indexer has just created the log
+    if error is None or error.err_code == _NAME_IN_USE:  # the name is in use if another indexer has just created it
         return
     if error.err_code == _NOT_CLUSTERED:
         raise LogError(f"{failure}: {error.description}; use a cluster of {connection.address.replicas} servers")

@@ -1,7 +1,7 @@
-"""Builds a log from records, so that folding it yields the same records, positions and times. Sans-I/O.
+"""Converts a partition's records to the messages of a JetStream log. Sans-I/O.
 
-A move uses this to fill a cluster's logs. Each message carries its records' sequencing time in the ORIGINAL_TIME
-header.
+A move uses this to fill a cluster's logs. A reader of the new log gets the same records, with the same positions and
+times. To preserve the times, each message carries its records' sequencing time in the ORIGINAL_TIME header.
 """
 
 from collections.abc import Mapping
@@ -22,11 +22,14 @@ from exchange.streams.moving import RemovedPart
 from exchange.streams.venue_time import VenueClock
 
 _MAX_PAYLOAD = MESSAGE_BYTES + ENVELOPE_BYTES
-"""The size limit of a built message. It is the smallest `max_payload` that a venue accepts from a server."""
+"""The maximum size of a message, in bytes. Indexers refuse a server with a smaller `max_payload`, so it always fits."""
 
 
 class LogBuilder:
-    """Continues the log whose state is `fold`. The caller stores what `take_messages` returns."""
+    """Turns records into the next messages of a JetStream log. `fold` is the state of that log so far.
+
+    The builder does no I/O. The caller gets the messages from `take_messages`, and stores them.
+    """
 
     def __init__(self, fold: PartitionFold) -> None:
         self._fold = fold
@@ -39,7 +42,11 @@ class LogBuilder:
         return messages
 
     def add_removed(self, part: RemovedPart) -> None:
-        """Begin a log as retention would have left it: with the messages kept below the floor, and then the floor."""
+        """Start the log of a partition whose oldest records have been removed by retention.
+
+        First add the old records that retention has kept, such as reference data. Then add a floor, the message that
+        tells readers where the complete part of the log begins.
+        """
         fold, floor, tails = self._fold, part.floor, dict[str, StreamCursor]()
         for run in part.spared:
             if run.position == UNPLACED:
@@ -47,22 +54,26 @@ class LogBuilder:
             else:
                 placement = Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
                 fold.placements.append(placement)
-            # This run's message lies below the floor, where no reader folds. So give it a sequence number, but do not
-            # apply it to the fold.
+            # Give the run's message a sequence number, but do not apply it to the fold. The run is below the floor, and
+            # the fold's state at the floor is copied from `floor` after this loop.
             fold.sequence += 1
             data = encode_attempt(self._build_append(run))
             self._messages.append(SavedMessage(fold.sequence, run.sequencing_time, MessageKind.ATTEMPT, data))
         fold.end, fold.sequencing_time, fold.lost_ranges = floor.end, floor.last_time, list(floor.lost_ranges)
         fold.streams = {name: StreamFold(end) for name, end in floor.stream_ends.items() if end}
         fold.clock = VenueClock()
-        # Add an empty placeholder at the sequence number that the floor refers to. Readers fetch the message there to
-        # verify the log, so it must exist.
+        # Add an empty placeholder message, for the floor to point at. A reader that starts from the floor fetches that
+        # message to check that the log has not been replaced, so the message must exist.
         self._add(floor.last_time, MessageKind.INDEX, PART)
         content = encode_floor(Floor(fold, tails))
         self._add(floor.last_time, MessageKind.FLOOR, self._split(content, len(content) > INLINE_FLOOR_BYTES))
 
     def add_run(self, run: ReadRun) -> None:
-        """Append a run. If the run begins beyond the partition's end, first add a `Skip` over the lost range."""
+        """Append a run of records at its original partition position.
+
+        If that position is beyond the partition's end, the original log had a lost range there. A `Skip` message is
+        then added first, to jump over the range.
+        """
         self._pass_time(run.sequencing_time)
         if run.position > self._fold.end:
             self._add_attempt(run.sequencing_time, Skip(self._fold.partition, epochs.LOSS_STREAM, run.position))
@@ -73,8 +84,8 @@ class LogBuilder:
     def complete(self, fencing_tokens: Mapping[str, int], last_time: LogTimeNs) -> None:
         """Finish the log, and end it with an index entry.
 
-        The log's clock advances to `last_time`, the time of the venue's last record. Each stream in `fencing_tokens` is
-        claimed with its token and then released, so that it keeps the token but has no owner.
+        The log's clock advances to `last_time`, the time of the venue's last record. `fencing_tokens` has the streams'
+        last fencing tokens. To carry each token over, its stream is claimed with the token and then released again.
         """
         self._pass_time(last_time)
         self._add(last_time, MessageKind.INDEX, PART)
@@ -88,7 +99,10 @@ class LogBuilder:
         return Append(self._fold.partition, run.stream, run.first, token, None, [(run.event_time, run.payloads)])
 
     def _pass_time(self, until: LogTimeNs) -> None:
-        """Fill a long idle period with empty messages. Otherwise the fold would mistake it for a clock step."""
+        """Add empty messages at intervals up to the time `until`, if that is long after the previous message.
+
+        Otherwise readers would mistake the long pause between two timestamps for a jump of the clock.
+        """
         if self._fold.clock.time:
             for time in range(self._fold.clock.time + MAX_CLOCK_STEP_NS, until, MAX_CLOCK_STEP_NS):
                 self._add(LogTimeNs(time), MessageKind.INDEX, PART)
@@ -100,7 +114,7 @@ class LogBuilder:
         self._unindexed_messages, self._unindexed_bytes, self._index_bytes = 0, 0, len(content)
 
     def _split(self, content: bytes, is_forced: bool) -> bytes:
-        """Return `content` if it fits in a message. Otherwise add its parts, and return their head."""
+        """Return `content` if it fits in one message. Otherwise add it in parts, and return a message listing them."""
         sequences = []
         for part in split_into_parts(content, _MAX_PAYLOAD, is_forced=is_forced):
             self._add(self._fold.clock.reading, MessageKind.INDEX, part)

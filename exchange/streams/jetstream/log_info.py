@@ -8,9 +8,9 @@ from exchange.runtime.times import SECOND_NS
 
 INFO_API = "$JS.API.STREAM.INFO"
 LEASE_S = 3.0
-"""How long a leader can be out of touch with its quorum and still be certain that no other leader has been elected.
+"""The seconds for which a leader stays valid after it last heard from a quorum of servers.
 
-Followers call an election only after 4 s or more.
+No other leader can be elected in this time, because followers call an election only after 4 s or more.
 """
 _STREAM_NOT_FOUND = 10059
 
@@ -33,7 +33,7 @@ def decode_api_error(response: bytes) -> NatsApiError | None:
 
 
 class Acknowledgement(_Response):
-    """The response to a published message. `seq` is its sequence number, unless there is an `error`."""
+    """JetStream's reply to a published message. Unless `error` is set, `seq` is the message's sequence number."""
 
     seq: int = 0
 
@@ -55,7 +55,7 @@ class _Follower(msgspec.Struct):
 class _Cluster(msgspec.Struct):
     leader: str | None = None
     followers: list[_Follower] = msgspec.field(default=[], name="replicas")
-    """The servers other than the one that answers."""
+    """The servers that store the log, except for the server that sent this response."""
 
     @property
     def is_from_leader(self) -> bool:
@@ -63,7 +63,7 @@ class _Cluster(msgspec.Struct):
 
 
 class LogInfo(msgspec.Struct):
-    """The fields of JetStream's stream info response that the engine uses."""
+    """A log's config, size and servers, as reported by JetStream's stream info API. Unused fields are left out."""
 
     config: dict[str, Any] = {}
     created: str = ""
@@ -78,20 +78,20 @@ class LogInfo(msgspec.Struct):
 
     @property
     def is_from_leader(self) -> bool:
-        """Whether the answer came from the leader.
+        """Whether the log's leader sent this response.
 
-        A follower answers instead if it knows of no leader, or has only just learned of one.
+        A follower responds instead if it knows of no leader, or has only just learned of one.
         """
         return self.error is None and (self.cluster is None or self.cluster.is_from_leader)
 
     @property
     def shows_quorum(self) -> bool:
-        """Whether the answer can only have come from a server that is in touch with a quorum."""
+        """Whether this response proves that its sender is in touch with a quorum of the servers."""
         return self.is_missing or (self.is_from_leader and not self.is_leader_isolated(LEASE_S))
 
     @property
     def leader(self) -> str | None:
-        """The server that leads the log, or None if there is none or no cluster."""
+        """The name of the log's leader. It is None if there is no leader, or if NATS runs as a single server."""
         return None if self.cluster is None else self.cluster.leader
 
     def list_servers(self) -> set[str]:
@@ -110,7 +110,7 @@ class LogInfo(msgspec.Struct):
         return self.list_servers() - self.list_lagging()
 
     def is_leader_isolated(self, silence_s: float) -> bool:
-        """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
+        """Return whether the leader has lost its quorum: too few followers have been heard in the last `silence_s`."""
         return self.cluster is not None and 2 * self.count_active_followers(silence_s) < len(self.cluster.followers)
 
     def count_active_followers(self, silence_s: float) -> int:

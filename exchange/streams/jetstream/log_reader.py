@@ -1,7 +1,7 @@
-"""Reads a partition's log with direct gets, which any server that stores the log can answer (decision 70).
+"""Reads a partition's log with NATS direct gets, which any server that stores the log can answer (decision 70).
 
-Before retention removes any messages, it publishes a floor that says which ones. A reader that finds a message missing
-checks the floor, to tell a removed message from a lost one.
+Before retention removes any messages, it publishes a *floor*: the point in the log below which it will remove them. A
+reader that finds a message missing checks the floor, to tell a removed message from a lost one.
 
 A request that filters by subject can be expensive. A server keeps a log in many files, and for each subject it knows
 only the first and the last file that contain it. To find the next message on a subject, the server reads every file up
@@ -43,48 +43,57 @@ from exchange.streams.venue_id import explain_other_venue
 from exchange.telemetry.log import logger
 
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
-"""The size limits of a batch. The message that reaches either limit is the batch's last."""
+"""The size limits of one read from a server, in messages and in bytes. The read stops as soon as either is reached."""
 MESSAGES_PER_REQUEST = 4
-"""The cost of one request for a single message, expressed as the number of batched messages that cost the same.
+"""The relative cost of a request: fetching one message alone costs as much as fetching this many in a batch.
 
-A reader uses it to choose between fetching single messages and fetching a whole range.
+A reader that needs scattered messages uses this to choose between one request for each, and one batch that also
+contains the messages in between.
 """
 _REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
-"""The most bytes and the most messages that a server may have to search to answer one request."""
+"""The maximum stretch of a log, in bytes and in messages, that one request may make a server scan."""
 _STEP_FACTOR = 8
-"""The factor by which each step of an index search is longer than the step before.
+"""The growth factor of the step size when a reader searches the log for an index entry.
 
-The search steps backwards from the log's end, and bisects once it has passed its target.
+The search goes backwards from the log's end in growing steps. Once it has gone too far, it bisects.
 """
 _ANY_SUBJECT = ">"
 """The subject filter that matches every message.
 
-A server counts the matches of each batch request. With any other filter, it has to read the log to count them.
+For each batch request, a server counts all messages that match the filter. That is cheap with this filter. With any
+other filter, the server has to read the log.
 """
 STORED_OVERHEAD_BYTES = 80
 """The bytes that a NATS server stores with each message, for its subject and header."""
 _SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
-"""The timeout of one direct get, the gets per round, and the most rounds, when a reader needs every server's answer.
+"""The limits for reading the same messages from every server.
 
-A direct get cannot be addressed to a particular server, so it is repeated until each server has answered.
+A read cannot be addressed to a particular server. So the reader sends several reads at once, and repeats this until
+each server has answered. The values are the timeout of one read, the reads sent at once, and the maximum repetitions.
 """
 _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
 _READ_SENDS = 12
-"""How many times a direct get is sent before it fails.
+"""The number of times that an unanswered read is sent before the reader gives up.
 
-Each send goes to a random server. That server may be on a failed host that the cluster has not noticed yet.
+NATS routes each send to a random server. That server may be on a failed host that the cluster has not noticed yet.
 """
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
-"""The pause between retries, and their number, when a server lacks a message that is known to exist.
+"""The retry interval in seconds, and the maximum retries, when a server lacks a message that is known to exist.
 
-A follower stores a message only shortly after the leader has announced it.
+This is normal for a moment, because a follower stores a message shortly after the leader has announced it.
 """
 _FLOOR_RETRIES = 20
 _CACHED_SUBJECTS = 4096
 RESTORING = "ordinal.restoring"
-"""The metadata key that marks a log as still being filled. Its value identifies the backup or the move."""
+"""The key in a log's metadata that is set while a restore or a move is filling the log.
+
+Its value identifies the backup that is being restored, or the move.
+"""
 MOVING, MOVED = "ordinal.moving", "ordinal.moved"
-"""The metadata keys that hold a move's MoveNote: MOVING on the new log while it is filled, and MOVED on the old log."""
+"""The keys in a log's metadata that say that the venue is moving, or has moved. Their value is an encoded MoveNote.
+
+MOVING is set on the new log while it is being filled. MOVED is set on the old log.
+"""
 FORMAT_KEY = "ordinal.format"
 log = logger()
 
@@ -98,7 +107,10 @@ class NothingFoundError(ConnectionError):
 
 
 VENUE_ID = "ordinal.venue_id"
-"""The metadata key of the venue's ID. If an existing venue is given an ID, only its command partition gets this key."""
+"""The key in a log's metadata that holds the venue ID.
+
+If a venue gets its ID after its logs were created, the key is set only on the command partition's log.
+"""
 
 
 def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
@@ -108,36 +120,38 @@ def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
 
 
 class StreamCursor(NamedTuple):
-    """The state of a stream after the message at `sequence`."""
+    """A point from which one stream can be read: a log sequence number, and the stream's state after that message."""
 
     sequence: int
     state: StreamFold
 
 
 class Floor(msgspec.Struct, array_like=True, frozen=True):
-    """Says what retention keeps of a log: every message from the sequence number `fold.sequence` on.
+    """The point in a log below which retention removes messages. All messages from `fold.sequence` on are kept.
 
-    Retention also keeps the last part of some session journals below the floor. `tails` gives the cursor at which each
-    such part begins. `fold` has all placements since the start of the log, because retention removes the older index
-    entries that held those placements.
+    `fold` is the partition's state at that point. Its `placements` locate all earlier records that are never removed,
+    such as reference data. The older index entries had that information, but retention removes them.
+
+    Retention also keeps the latest records of each session journal, even below the floor. For each journal that has
+    such records below the floor, `tails` gives the point at which they begin.
     """
 
     fold: PartitionFold
     tails: dict[str, StreamCursor] = {}
 
     def cursor_of(self, stream: str) -> StreamCursor:
-        """Return the earliest point from which a stream can be read."""
+        """Return the earliest point from which a stream can still be read after retention has applied this floor."""
         if is_permanent_stream(stream):
             return StreamCursor(0, StreamFold())
         return self.tails.get(stream) or cursor_in(self.fold, stream)
 
     def removed_error(self) -> HistoryRemovedError:
-        """Build the error for a read below the floor."""
+        """Build the error for an attempt to read records that retention has removed."""
         return HistoryRemovedError(f"{self.fold.partition}: retention has removed the records before {self.fold.end}")
 
 
 def cursor_in(fold: PartitionFold, stream: str) -> StreamCursor:
-    """Return the cursor of one stream at the point in the log that `fold` has reached."""
+    """Return the sequence number that `fold` has reached, together with one stream's state at that point."""
     return StreamCursor(fold.sequence, fold.streams.get(stream, StreamFold()))
 
 
@@ -161,13 +175,16 @@ class NatsLogReader:
         self.partition = partition
         self.name = connection.subjects.log_name(partition)
         self.subject_of = lru_cache(_CACHED_SUBJECTS)(partial(connection.subjects.stream, partition))
-        """Returns the subject of a stream."""
+        """A cached function that maps a stream's name to its NATS subject."""
         self.floor_sequence = 0
         """The sequence number of the message that holds `floor`, or 0 if no floor has been fetched."""
         self.floor = Floor(PartitionFold(partition))
-        """The latest floor that `fetch_floor` has fetched."""
+        """The point below which retention removes messages, as of the last `fetch_floor`."""
         self.reach = _REACH_MESSAGES
-        """The most messages that one request may make a server search. `fetch_info` lowers it if messages are large."""
+        """The maximum number of messages that a request with a subject filter may make a server scan.
+
+        A server stores nothing during a scan. `fetch_info` lowers this limit if the log's messages are large.
+        """
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
         self._floor_subject = connection.subjects.floor(partition)
@@ -203,13 +220,13 @@ class NatsLogReader:
         return info
 
     def _check_identity(self, metadata: Mapping[str, str]) -> None:
-        """Raise LogError unless the metadata is that of this partition's log, and the venue has not left it."""
+        """Raise LogError if `metadata` shows a log of another venue, partition or format, or one retired by a move."""
         required = log_metadata(self._connection.address, self.partition)
         if MOVED in metadata:
             if not self._connection.address.is_moving:
                 raise LogError(f"JetStream stream {self.name} {explain_retired(decode_note(metadata[MOVED]))}")
-            # Do not check the format of a retired log. The move has overwritten it, to make earlier releases refuse the
-            # log too.
+            # Do not check the format of a retired log. The move has overwritten the format key on purpose, so that
+            # earlier releases, which do not know the MOVED key, refuse the log too.
             del required[FORMAT_KEY]
         for key, expected in required.items():
             if (found := metadata.get(key)) != expected:
@@ -224,19 +241,23 @@ class NatsLogReader:
             raise LogError(problem)
 
     def check_current(self, info: LogInfo) -> None:
-        """Raise ConnectionError if another leader may have committed messages beyond the end in `info`."""
+        """Raise ConnectionError if `info` may be stale, because it comes from a leader that has lost its quorum.
+
+        A new leader may then have committed further messages.
+        """
         if info.is_leader_isolated(LEASE_S):
             raise ConnectionError(f"{self.partition} has no reachable leader")
 
     def parse(self, message: Msg) -> NatsLogEntry:
-        """Convert a republished message, or the reply to a direct get, to an entry."""
+        """Decode a log message, either as the leader has republished it, or as a server has returned it for a read."""
         headers = message.headers
         assert headers is not None
         subject = headers.get("Nats-Subject")
         is_index = subject == self._index_subject
         attempt = None if is_index else decode_attempt(message.data)
-        # Treat an attempt as malformed if it was stored under the subject of a different stream. The server checks
-        # write permission only by subject, so a writer could otherwise change streams that it may not write.
+        # Treat the message as malformed if the stream named inside it does not match its NATS subject. The server
+        # checks write permission only by subject. Without this check, a writer could use a permitted subject to change
+        # a stream that it may not write.
         if attempt is not None and (attempt.partition != self.partition or self.subject_of(attempt.stream) != subject):
             attempt = None
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
@@ -249,7 +270,7 @@ class NatsLogReader:
         return NatsLogEntry(int(headers["Nats-Sequence"]), time, size, attempt, is_index, is_malformed)
 
     async def _get(self, **request: int | str) -> list[Msg]:
-        """Return the messages that a direct get selects, without the status message that ends a batch."""
+        """Send a NATS direct get, and return the log messages in the reply. The closing status message is left out."""
         is_last = _ends_batch if "batch" in request else (lambda _: True)
         subject, payload = self._get_subject, partial(_encode_get, request)
         try:
@@ -264,7 +285,10 @@ class NatsLogReader:
         return replies[:-1] if status else replies
 
     def _check_batch(self, replies: Sequence[Msg]) -> None:
-        """Raise ConnectionError if part of a batch was dropped in transit. Each reply names the reply before it."""
+        """Raise ConnectionError if part of a batch was dropped in transit.
+
+        A header of each reply has the sequence number of the reply before it, so a dropped reply breaks the chain.
+        """
         sequences = ["0", *((reply.headers or {}).get("Nats-Sequence") for reply in replies[:-1])]
         if [(reply.headers or {}).get("Nats-Last-Sequence", "0") for reply in replies] != sequences:
             raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
@@ -272,10 +296,11 @@ class NatsLogReader:
     async def sample(
         self, first: int, subject: str | None, count: int, max_bytes: int = BATCH_BYTES
     ) -> tuple[str, list[NatsLogEntry]]:
-        """Ask a random server for a batch, as `fetch` does. Return the server's name and its entries, if any.
+        """Read a batch from one random server. Return that server's name, and the messages that it has returned.
 
-        A server silently skips a damaged message. It does not reply at all if it cannot read the file that holds the
-        batch's first message.
+        The batch starts at sequence number `first`. It can be incomplete, because a server silently skips a damaged
+        message. It can also be empty, because a server does not reply if it cannot read the file with the batch's first
+        message.
         """
         request = {"seq": first, "next_by_subj": subject or _ANY_SUBJECT, "batch": count, "max_bytes": max_bytes}
         payload = msgspec.json.encode(request)
@@ -289,9 +314,9 @@ class NatsLogReader:
     async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[NatsLogEntry]]:
         """Ask every running server for the same batch, and return the batches by server name.
 
-        A message that only one of several servers returns as malformed counts as damaged, and is left out. The server
-        cannot detect all damage itself: its checksum does not cover the length of a message's subject, and a wrong
-        length makes the message look malformed.
+        If several servers are running and only one returns a message as malformed, that server's copy is damaged, and
+        is left out. A server cannot detect all damage itself. Its checksum does not cover the stored length of a
+        message's subject, and a wrong length makes the message look malformed.
         """
         running = 1 + (await self.fetch_info()).count_active_followers(LEASE_S)
         batches: dict[str, list[NatsLogEntry]] = {}
@@ -313,7 +338,10 @@ class NatsLogReader:
         }
 
     async def fetch_copies(self, sequence: int) -> dict[str, NatsLogEntry | None]:
-        """Return each answering server's copy of a message, by server name. A server that lacks it has None."""
+        """Fetch one message from every server that answers, and return the copies by server name.
+
+        The value is None for a server that lacks the message.
+        """
         batches = await self._sample_all(sequence, None, 1)
         return {
             server: next((it for it in batch if it.sequence == sequence), None) for server, batch in batches.items()
@@ -322,7 +350,7 @@ class NatsLogReader:
     async def fetch_merged(
         self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES
     ) -> list[NatsLogEntry]:
-        """Like `fetch`, but merge the batches of all running servers, in case one has skipped a message."""
+        """Read a batch from every running server and merge the results, in case one server lacks a message."""
         batches = {server: batch for server, batch in (await self._sample_all(first, subject, count)).items() if batch}
         if not batches:
             return await self.fetch(first, subject, count)
@@ -335,7 +363,7 @@ class NatsLogReader:
         return [merged[sequence] for sequence in sorted(sequences)]
 
     def _report_lacking(self, server: str, sequence: int) -> None:
-        """Log that a server lacks a message. Log it only once per server, because one lost file loses many messages."""
+        """Warn that a server lacks a message. Warn only once per server, because one lost file loses many messages."""
         if server not in self._reported_servers:
             self._reported_servers.add(server)
             log.warning("server lacks a message", partition=self.partition, server=server, sequence=sequence)
@@ -354,10 +382,10 @@ class NatsLogReader:
         raise NothingFoundError(f"{self.partition} cannot be read: the server lacks the messages from {first} on")
 
     async def fetch_next(self, sequence: int, last: int) -> list[NatsLogEntry]:
-        """Return a batch of consecutive entries after `sequence`, at most up to `last`. The message `last` must exist.
+        """Return the next batch of messages after `sequence`, with none missing, and none beyond `last`.
 
-        Raises HistoryRemovedError if retention has removed the next message, or another LogError if no server has it
-        (architecture, rule 13).
+        The caller must know that message `last` exists. Raises HistoryRemovedError if retention has removed the next
+        message, or another LogError if no server has it (architecture, rule 13).
         """
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
         for index, entry in enumerate(entries):
@@ -366,7 +394,11 @@ class NatsLogReader:
         return entries
 
     async def fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
-        """Fetch the message `first` from any server that has it, after one server skipped from `first` to `end`."""
+        """Ask all servers for the message `first`, because one server's reply lacked it.
+
+        That server skipped the messages from `first` up to `end`. `end` is used only in the error if no server has the
+        message. `is_permanent` means that retention never removes the message, so it cannot be the explanation.
+        """
         copies = await self.fetch_copies(first)
         if intact := next((entry for entry in copies.values() if entry is not None), None):
             for server, entry in copies.items():
@@ -398,9 +430,9 @@ class NatsLogReader:
         return found[0].data if found else b""
 
     async def _join(self, message: Msg) -> bytes:
-        """Return the content of an index entry or a floor, and fetch its parts if it is split.
+        """Return the content of an index entry or a floor. If it was stored in several parts, fetch and join them.
 
-        If a part cannot be fetched, the result fails to decode.
+        A part that cannot be fetched is left out. The caller notices that, because the result then fails to decode.
         """
         head = decode_head(message.data)
         return message.data if head is None else join_parts([await self._fetch_part(it) for it in head.sequences])
@@ -413,18 +445,25 @@ class NatsLogReader:
         return b""
 
     async def fetch_floor(self) -> Floor:
-        """Return the current floor, which the caller must not change. A log without a floor has one at sequence 0."""
+        """Fetch the log's floor, the point below which retention removes messages. Do not modify the result.
+
+        If retention has never published a floor for this log, the result is a floor at sequence number 0.
+        """
         for message in await self._get(last_by_subj=self._floor_subject):
             if (sequence := _sequence_of(message)) > self.floor_sequence:
                 floor = decode_floor(await self._join(message))
                 if floor is None:
                     raise LogError(f"JetStream stream {self.name}: message {sequence} is not a valid floor")
-                if sequence > self.floor_sequence:  # another task may have fetched a later one meanwhile
+                if sequence > self.floor_sequence:  # another task may have fetched a newer floor meanwhile
                     self.floor, self.floor_sequence = floor, sequence
         return self.floor
 
     async def _fetch_floor_above(self, sequence: int) -> Floor:
-        """Fetch the floor, and retry briefly until it is above `sequence`. A lagging server may have an old floor."""
+        """Fetch the retention floor, to see whether it explains why the message at `sequence` is missing.
+
+        A lagging server may return an old floor, so retry briefly while the floor is not above `sequence`. Return the
+        latest floor either way.
+        """
         for _ in range(_FLOOR_RETRIES):
             if (await self.fetch_floor()).fold.sequence > sequence:
                 break
@@ -432,7 +471,7 @@ class NatsLogReader:
         return self.floor
 
     def missing_error(self, first: int, end: int) -> LogError:
-        """Build the error for the messages from `first` to `end`, which are lost rather than removed by retention."""
+        """Build the error for lost messages: those from `first` to `end - 1` are gone, but not because of retention."""
         return LogError(
             f"JetStream stream {self.name} is truncated: messages {first} to {end - 1} are missing; "
             "restore it from a backup"
@@ -441,7 +480,8 @@ class NatsLogReader:
     async def check_complete(self, info: LogInfo) -> None:
         """Raise LogError if `info` shows that messages have been lost, as opposed to removed by retention.
 
-        `info` describes only the leader's copy of the log. The scrubber checks the copies of the other servers.
+        `info` describes only the leader's copy of the log. `NatsScrubber` checks the other servers' copies in the
+        background.
         """
         state = info.state
         if state.messages == state.last_seq:
@@ -471,11 +511,11 @@ class NatsLogReader:
     async def find_fold(
         self, accepts: Callable[[PartitionFold], bool] = lambda _: True, after: int = 0, before: int | None = None
     ) -> PartitionFold:
-        """Return the fold of the last index entry for which `accepts` is true, or the floor's fold if there is none.
+        """Return the partition's state (its fold) from the last index entry for which `accepts` is true.
 
         `accepts` must be true up to some point in the log, and false after that point. For example, `lambda fold:
-        fold.end <= position` finds the fold from which to read `position`. Raises HistoryRemovedError if the point is
-        below the floor.
+        fold.end <= position` finds the fold from which to read `position`. If no index entry qualifies, return the fold
+        at the retention floor. Raises HistoryRemovedError if the point is below that floor.
 
         Only the entries between the sequence numbers `after` and `before` are searched. The search starts at the upper
         end, and its cost is logarithmic in the distance that it has to go back.
@@ -489,10 +529,11 @@ class NatsLogReader:
     async def _search_index(
         self, accepts: Callable[[PartitionFold], bool], low: int, high: int | None
     ) -> PartitionFold | None:
-        """Return the latest accepted fold in the index entries from `low` to `high`. A `high` of None is the log's end.
+        """Search the index entries for the latest fold that satisfies `accepts`. Return None if there is none.
 
-        Each iteration examines the first index entry at or after the sequence number `probe`. If that entry is
-        accepted, the search continues above the entry. Otherwise it continues below `probe`.
+        `low` and `high` are the sequence numbers to search between. If `high` is None, search up to the log's end. Each
+        iteration examines the first index entry at or after the sequence number `probe`. If that entry is accepted, the
+        search continues above the entry. Otherwise it continues below `probe`.
         """
         best: PartitionFold | None = None
         entry: Msg | None = None
@@ -503,12 +544,14 @@ class NatsLogReader:
         while low <= high:
             if entry is not None and (fold := await self._decode_entry(entry)) is not None and accepts(fold):
                 low = _sequence_of(entry) + 1
-                if best is None or fold.sequence >= best.sequence:  # a slow indexer may store an older fold later
+                # Compare the folds, because a later entry can hold an older fold if its indexer was slow.
+                if best is None or fold.sequence >= best.sequence:
                     best = fold
             else:
                 high = probe - 1
-            # If the last probe found no index entry, entries are sparse here, and the rest of the range may have none
-            # either. So probe at `low` instead of bisecting. That can end the search with one request.
+            # If an entry has been accepted and the last lookup found no entry, `best` is probably the answer. So look
+            # next from `low` instead of bisecting. If that lookup finds nothing either, the whole remaining range is
+            # empty, and the search ends.
             is_close = entry is None and best is not None
             probe = low if is_close else max((low + high) // 2, high - step)
             step *= _STEP_FACTOR
@@ -521,7 +564,10 @@ class NatsLogReader:
         return None if entry is None else await self._decode_entry(entry)
 
     async def _get_entry(self, first: int, last: int | None = None) -> Msg | None:
-        """Return the first index entry from `first` to `last`, skipping the parts and excerpts on its subject."""
+        """Return the first index entry from sequence number `first` to `last`, or None.
+
+        The index subject also carries other messages, which are skipped: excerpts, and the parts of split messages.
+        """
         while found := await self._get(seq=first, next_by_subj=self._index_subject):
             if last is not None and _sequence_of(found[0]) > last:
                 break
@@ -536,7 +582,7 @@ class NatsLogReader:
 
 
 def _encode_get(request: dict[str, int | str], divisor: int) -> bytes:
-    """Encode a direct get. If it is for a batch, its limits are divided by `divisor`."""
+    """Encode a read request. If it asks for a batch, make the batch `divisor` times smaller."""
     if "batch" in request:
         count = max(2, int(request["batch"]) // divisor)
         request = request | {"batch": count, "max_bytes": BATCH_BYTES // divisor}

@@ -1,8 +1,9 @@
 """Copies a cluster's logs to the files of a backup, and from there into an empty cluster (decision 227).
 
-A restore marks each log as incomplete in its metadata, until all logs are complete. No process reads a marked log. Each
-message is published with the sequence number that it must follow, so the server rejects a duplicate or a gap. An
-interrupted restore can thus be run again, and continues where each log ends. A move fills a cluster in the same way.
+A restore flags each log as incomplete in its metadata, until all logs are complete. No process reads a flagged log. The
+restore publishes each message together with the log's expected last sequence number, so the server rejects a duplicate
+or a gap. An interrupted restore can thus be run again, and continues where each log ends. A move fills a cluster in the
+same way.
 """
 
 import asyncio
@@ -56,16 +57,16 @@ from exchange.streams.moving import MoveNote, encode_note
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024
-"""The size of a window: a restore publishes this many messages or bytes, and then waits for an acknowledgement."""
+"""The most messages and bytes that a restore publishes to a log before it waits for an acknowledgement."""
 _MAX_IN_FLIGHT = 2
-"""The most batches or windows in flight at once, over all logs.
+"""The maximum number of bulk reads or writes in flight at once, over all logs.
 
 With more, the data would delay pings on a slow link for so long that the connection would seem dead.
 """
 RECHECK_PARTS, RECHECK_BATCHES = 30, 256
-"""How much of the previous backup each backup compares with the cluster, per log.
+"""The limits on how much old data an incremental backup verifies against the cluster, per log.
 
-It compares 1/RECHECK_PARTS of the saved messages, but at most RECHECK_BATCHES batches.
+Each backup compares 1/RECHECK_PARTS of the previously saved messages, but at most RECHECK_BATCHES batches.
 """
 _Result = TypeVar("_Result")
 
@@ -75,7 +76,10 @@ class LogsExistError(LogError):
 
 
 class Transfer:
-    """A base class for work on all logs. It retries each request for `wait_s`, which must outlast a leader election."""
+    """The base class for saving, restoring or retiring all of a venue's logs.
+
+    It retries each failed request for up to `wait_s`, which must be longer than a leader election takes.
+    """
 
     def __init__(
         self, connection: Connection, partitions: Iterable[str], wait_s: float, progress: Progress = ignore_progress
@@ -87,12 +91,15 @@ class Transfer:
         self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
 
     async def _transfer(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Like `_retry`, for a request that moves many messages. At most _MAX_IN_FLIGHT of these run at once."""
+        """Run a bulk read or write with retries. First wait until fewer than _MAX_IN_FLIGHT others are running."""
         async with self._in_flight:
             return await self._retry(request)
 
     async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Return the result of a request. Raises LogError, which is `retryable` if the cluster is unavailable."""
+        """Run a request, and retry it after transient errors for up to `wait_s`.
+
+        Raises LogError. Its `retryable` flag is set if the cluster was unavailable.
+        """
         connection, loop = self._connection, asyncio.get_running_loop()
         deadline = loop.time() + self._wait_s
         while not connection.failed.done():
@@ -105,11 +112,14 @@ class Transfer:
         raise LogError(str(connection.failed.exception()))
 
     async def find_logs(self) -> dict[str, LogInfo | None]:
-        """Return the info of each partition's log, even if it is incomplete, or None if absent. Raises LogError."""
+        """Return the state of each partition's log, or None for a log that does not exist. Raises LogError.
+
+        This includes logs that a restore or a move is still filling.
+        """
         return await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
 
     async def _for_each_log(self, work: Callable[[NatsLogReader], Awaitable[_Result]]) -> dict[str, _Result]:
-        """Work on all logs concurrently. The first error ends the rest."""
+        """Run `work` on all logs concurrently, and return its results by partition. An error cancels the rest."""
         tasks = [start_awaited(work(log)) for log in self._logs.values()]
         try:
             return dict(zip(self._logs, await asyncio.gather(*tasks), strict=True))
@@ -134,14 +144,14 @@ class LogSaver(Transfer):
         return list_created_partitions(await self._retry(fetch_info))
 
     async def save(self, create_file: CreateFile, writers: Writers, previous: Mapping[str, SavedLog]) -> list[Path]:
-        """Save each partition's log up to a consistent cut.
+        """Save each partition's log up to a consistent cut, so that the backup has no record without its cause.
 
         Files of the `previous` backup that are still valid are not written again. Return their paths, so that the
         caller can add them to the new backup. Raises LogChangedError, another LogError or OSError.
         """
-        # Fetch the floors before taking the cut. Retention raises a floor only after a newer checkpoint or journal
-        # state has made the older records unnecessary. The backup needs that checkpoint or state, and only a cut that
-        # is taken afterwards is sure to include it.
+        # Choose where each saved log starts (its retention floor) before choosing where it ends (the cut). Retention
+        # raises a floor only after a newer checkpoint or journal state has replaced the older records. The backup must
+        # include that checkpoint or state, and only a cut that is chosen afterwards is sure to.
         floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
         ends = await self._find_cut(writers)
         # Save all logs concurrently. Otherwise retention could purge one log while the others are being saved.
@@ -179,7 +189,7 @@ class LogSaver(Transfer):
         return await self._fetch_range(log, before[log.partition], after[log.partition])
 
     async def _fetch_range(self, log: NatsLogReader, first: int, last: int) -> list[NatsLogEntry]:
-        """Return the entries after `first`, up to `last`."""
+        """Return the log's messages after sequence number `first`, up to and including `last`."""
         entries: list[NatsLogEntry] = []
         while first + len(entries) < last:
             entries += await self._transfer(partial(log.fetch_next, first + len(entries), last))
@@ -211,10 +221,11 @@ class LogSaver(Transfer):
             self._progress(f"copying {log.partition}", sequence - first, last - first)
 
     async def _recheck(self, log: NatsLogReader, saved: SavedLog, origin: Origin) -> int:
-        """Compare part of the previous backup with the cluster: its last batch, and some of its older batches.
+        """Check that the previous backup still matches the cluster, by comparing some of its batches of messages.
 
-        The older batches start where the previous backup's comparison stopped. Return the sequence number at which this
-        comparison stopped, or 0 if the next backup must start from the beginning.
+        The last batch is always compared. The other batches are covered a few at a time, so this continues where the
+        previous backup's check stopped. Return the sequence number at which the next backup must continue, or 0 to
+        start over.
         """
         if not saved.length:
             return 0
@@ -231,9 +242,10 @@ class LogSaver(Transfer):
         return sequence
 
     async def _compare(self, log: NatsLogReader, file: SavedFile, batch: Batch, origin: Origin) -> None:
-        """Raise LogChangedError if the attempts in a saved batch differ from those in the cluster.
+        """Raise LogChangedError if a saved batch of messages differs from the same messages in the cluster.
 
-        Only attempts are compared, because a backup rewrites all other messages.
+        Only the writers' messages (attempts) are compared. A backup does not copy other messages, such as index
+        entries, unchanged.
         """
         saved = [entry for entry in map(SavedMessage.parse, file.read(batch)) if entry.attempt is not None]
         if not saved or not batch.original:
@@ -244,8 +256,9 @@ class LogSaver(Transfer):
         except LogError as error:
             if error.retryable:
                 raise
-            # Skip the comparison. Either retention has just removed these messages, or the cluster has lost one. Even a
-            # loss must not fail the backup, because the backups then hold the only copy of the message.
+            # The cluster lacks some of these messages, so skip the comparison. Either retention has just removed them,
+            # or they are lost. Even a loss must not fail the backup, because the backups then hold the only copy of
+            # those messages.
             return
         found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
         for entry in saved:
@@ -253,10 +266,11 @@ class LogSaver(Transfer):
                 raise LogChangedError(f"{file.path}: the venue's log differs at message {entry.sequence}")
 
     async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
-        """Return the attempts that retention keeps below the floor, in order.
+        """Return, in log order, the old messages that retention keeps below the floor, such as reference data.
 
-        Below the floor, a gap in the sequence numbers does not show whether a message was lost or removed. So this
-        applies the attempts, and raises LogError unless each stream reaches the state that the floor records for it.
+        Retention has removed the messages around them, so a missing sequence number does not reveal a loss. To detect a
+        loss, this replays the messages of each stream. It raises LogError unless every stream ends in the state that is
+        recorded in `floor`.
         """
         cursors = {stream: floor.cursor_of(stream) for stream in floor.fold.streams}
         behind = {name: copy.copy(it.state) for name, it in cursors.items() if it.state != floor.fold.streams[name]}
@@ -278,13 +292,17 @@ class LogSaver(Transfer):
 
 
 class LogRestorer(Transfer):
-    """Creates and fills the logs of a generation. Creating a log needs as many running servers as it has replicas."""
+    """Creates a cluster's logs and fills them, for a restore or a move.
+
+    A quorum is not enough to create a log. As many servers must be running as the log has replicas.
+    """
 
     async def begin(self, backup_id: str, now: LogTimeNs, record_bytes: int) -> LogTimeNs:
-        """Create the logs and mark them as being restored. Return the time at which the restore began.
+        """Create the logs, and flag them as being restored. Return the time at which the restore began.
 
-        If an interrupted restore of the same backup is found, continue it, and return its original start time. Raises
-        LogsExistError if the cluster has any other logs of this generation, and LogError for other failures.
+        If the cluster has an interrupted restore of the same backup, continue that restore, and return its original
+        start time. Raises LogsExistError if the venue already has any other logs in this cluster, and LogError for
+        other failures.
         """
         await self.check_server(record_bytes)
         found = await self.find_logs()
@@ -305,11 +323,16 @@ class LogRestorer(Transfer):
         await self._retry(partial(check_server, self._connection, record_bytes))
 
     async def mark(self, action: str, partition: str, marks: Mapping[str, str]) -> None:
-        """CREATE or UPDATE a log, with `marks` in its metadata to keep readers out until `finish`. Raises LogError."""
+        """Create or update a log, and flag it as incomplete. Raises LogError.
+
+        `action` is "CREATE" or "UPDATE". `marks` are the flags to put in the log's metadata. Readers refuse the log
+        until `finish` removes them.
+        """
         config = build_log_config(self._connection.address, partition)
         metadata = log_metadata(self._connection.address, partition) | dict(marks)
-        # Turn off republishing while the log is marked. A process checks the marks only when it asks for the log's
-        # info, so they would not keep it from applying republished messages.
+        # Stop the server from republishing the log's messages to subscribers until the log is complete. The metadata
+        # flags are not enough. A process sees them only when it asks for the log's state, so it would still apply the
+        # messages that are pushed to it.
         marked = config | {"metadata": metadata, "republish": None}
         await self._retry(partial(configure_log, self._connection, action, self._logs[partition], marked))
 
@@ -318,7 +341,10 @@ class LogRestorer(Transfer):
         await self._retry(partial(delete_log, self._connection, self._logs[partition]))
 
     async def store(self, messages: Mapping[str, Sequence[SavedMessage]]) -> None:
-        """Append the next messages to each partition's log. Raises LogError, also if they do not continue that log."""
+        """Append messages to each partition's log. Raises LogError.
+
+        The sequence numbers of the messages must continue from the log's current end.
+        """
         await self._for_each_log(lambda log: self._store(log, messages.get(log.partition, ())))
 
     async def _store(self, log: NatsLogReader, messages: Sequence[SavedMessage]) -> None:
@@ -336,7 +362,10 @@ class LogRestorer(Transfer):
             pass
 
     async def fill(self, saved: Mapping[str, SavedLog], added: Mapping[str, Sequence[Attempt]]) -> None:
-        """Store each partition's saved log, if it has one, and then the `added` attempts. Raises LogError, OSError."""
+        """Copy each partition's backup, if any, into its log. Then append the partition's new messages from `added`.
+
+        Raises LogError or OSError.
+        """
         await self._for_each_log(lambda log: self._fill(log, saved.get(log.partition), added[log.partition]))
 
     async def _fill(self, log: NatsLogReader, saved: SavedLog | None, added: Sequence[Attempt]) -> None:
@@ -356,7 +385,10 @@ class LogRestorer(Transfer):
             pass
 
     async def _store_window(self, log: NatsLogReader, messages: Iterable[SavedMessage]) -> bool:
-        """Store one window of `messages`, and return whether there were any. Raises ConnectionError."""
+        """Publish as many of `messages` as may be in flight at once, and wait for the last one's acknowledgement.
+
+        Return False if `messages` is empty. Raises ConnectionError.
+        """
         window: list[tuple[str, bytes, dict[str, str]]] = []
         size = 0
         for message in messages:
@@ -365,8 +397,9 @@ class LogRestorer(Transfer):
                 headers[ORIGINAL_TIME] = str(message.time)
             data = message.data
             if message.kind == MessageKind.INDEX and len(data) + ENVELOPE_BYTES // 2 > self._connection.max_payload:
-                # Release 1.2 saved index entries of any size. Replace an oversized one with an empty placeholder,
-                # because readers can use an earlier entry.
+                # This index entry is too large to publish, which can happen in a backup from release 1.2. Publish an
+                # empty placeholder instead, to keep the sequence numbers. Readers then start from an earlier index
+                # entry.
                 data = PART
             window.append((self._find_subject(log, message), data, headers))
             size += len(data)
@@ -388,9 +421,9 @@ class LogRestorer(Transfer):
         return subjects.floor(log.partition) if message.kind == MessageKind.FLOOR else subjects.index(log.partition)
 
     async def finish(self) -> None:
-        """Remove the marks from all logs, so that processes can read them.
+        """Remove the "incomplete" flags from the metadata of all logs, so that processes can read the logs.
 
-        The command partition comes last. If the restore is interrupted, a rerun recognizes it by that partition's mark.
+        The command partition comes last, because a rerun recognizes an interrupted restore by that partition's flag.
         """
         for name in sorted(self._logs, key=lambda name: name == COMMAND):
             config = build_log_config(self._connection.address, name)
@@ -400,11 +433,15 @@ class LogRestorer(Transfer):
 
 
 class LogRetirer(Transfer):
-    """Retires the old logs after a move (decision 275). It needs an indexer's permissions, and a quorum of servers."""
+    """Permanently disables the logs that a venue has moved away from (decision 275).
+
+    It needs the NATS permissions of an indexer, and a quorum of running servers.
+    """
 
     async def retire(self, note: MoveNote) -> None:
-        """Make the logs read-only with JetStream's setting `sealed`, and note the move in them. Raises LogError."""
-        # Retire the command partition first. No venue starts without it, so that one request retires the whole venue.
+        """Make the logs read-only (`sealed` in JetStream), and store `note` in their metadata. Raises LogError."""
+        # Retire the command partition first. A venue cannot start without that partition, so the very first request
+        # disables the whole venue.
         for name in sorted(self._logs, key=lambda name: name != COMMAND):
             await self._retry(partial(self._retire, self._logs[name], note))
 

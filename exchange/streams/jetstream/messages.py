@@ -1,4 +1,8 @@
-"""The messages in a partition's log. Each is an attempt to change one stream, and the fold decides its outcome."""
+"""The messages that writers publish to a partition's log.
+
+Each message is an *attempt* to change one stream. The server stores it unchecked. Every reader then decides whether it
+takes effect, by the same rules (`fold.py`).
+"""
 
 from collections.abc import Callable
 from typing import Annotated
@@ -9,10 +13,11 @@ from exchange.records.positions import StreamPosition
 from exchange.runtime.times import LogTimeNs
 
 FORMAT, RESTORED_FORMAT = "1", "2"
-"""The format versions of an ordinary log and of a restored or moved log. A log's metadata records its format.
+"""The version numbers of the log format. A log's metadata says which one it uses.
 
-The version covers these messages, the fold's rules and the index entries. Only a restored or moved log can have a
-`Skip`, or messages with an ORIGINAL_TIME. Release 1.1 would misread both, so such a log has a format that 1.1 refuses.
+The version covers the messages in this module, the fold's rules and the index entries. RESTORED_FORMAT is for a log
+that was filled by a restore or a move. Such a log can also have `Skip` messages and ORIGINAL_TIME headers. Release 1.1
+would misread both, so the different version makes that release refuse the log.
 """
 ORIGINAL_TIME = "Ordinal-Time"
 """The header that holds a restored message's original timestamp, in nanoseconds.
@@ -32,8 +37,8 @@ class _Attempt(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class Append(_Attempt, frozen=True, tag=1):
     """Appends records to a stream, starting at stream position `first`. Each of `runs` is (event time, payloads).
 
-    A replica sends its replica `tag` and the fencing token 0. Any other writer sends no tag, and the fencing token with
-    which it claimed the stream.
+    If the writer is one of a pair of replicas, `tag` is its replica tag and `fencing_token` is 0. Any other writer has
+    claimed the stream. Its `tag` is None, and `fencing_token` is the token of its claim.
     """
 
     first: Annotated[StreamPosition, msgspec.Meta(ge=0)]
@@ -48,7 +53,10 @@ class Append(_Attempt, frozen=True, tag=1):
 
 
 class Claim(_Attempt, frozen=True, tag=2):
-    """Makes one instance of a process the stream's owner, if `fencing_token` is the highest so far."""
+    """Makes the sender the stream's owner, if `fencing_token` is higher than that of every earlier claim.
+
+    `process` is the sender's name, and `instance` tells it apart from other runs of the same process.
+    """
 
     fencing_token: _Unsigned
     process: str
@@ -56,7 +64,10 @@ class Claim(_Attempt, frozen=True, tag=2):
 
 
 class Release(_Attempt, frozen=True, tag=3):
-    """Declares that the owner with `fencing_token` has stopped, so that the next claimant need not probe it."""
+    """Gives up the ownership of a stream. `fencing_token` is the token of the owner's claim.
+
+    The next process that wants the stream then need not ask whether the old owner is still alive.
+    """
 
     fencing_token: int
 
@@ -66,7 +77,10 @@ class Share(_Attempt, frozen=True, tag=4):
 
 
 class Difference(_Attempt, frozen=True, tag=5):
-    """Reports that a replica's output differs from the stream's record at `position`. It has no effect on the fold."""
+    """Reports that a replica has computed a different record for `position` than the one in the stream.
+
+    It changes no state. The indexers show it in their status.
+    """
 
     position: int
 
@@ -94,8 +108,8 @@ def decode_attempt(data: bytes) -> Attempt | None:
 class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
     """One decoded message of a log, with the sequence number and the timestamp that the leader assigned to it.
 
-    - `size` is in bytes. For the head of a split index entry (`parts.py`), it is the size of all the parts.
-    - `attempt` is None if an indexer wrote the message, or if the message is malformed.
+    - `size` is in bytes. For an index entry that is stored in several parts (`parts.py`), it is their total size.
+    - `attempt` is what a writer has tried to do. It is None for an indexer's message, or for a malformed one.
     - `is_index` is true for an index entry.
     - `is_malformed` is true if the message cannot be decoded, or was stored under another stream's subject.
     """

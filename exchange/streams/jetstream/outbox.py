@@ -1,15 +1,16 @@
-"""Sends the records of a process's publications in one partition, and resends them if they do not appear in the fold.
+"""Sends a process's records to one partition's log, and resends them if they do not appear in the log.
 
-Messages are not acknowledged individually. They are sent in *rounds*, which serve the streams in the order in which
-their records were staged. A round is in flight until the fold has appended its records. The *window* limits the number
-of rounds in flight. While the window is full, records accumulate. A higher load thus makes the messages larger, rather
-than more numerous.
+The server does not acknowledge each message. Instead, the process reads the log, and sees its own records there.
+Messages are sent in *rounds*. A round is a batch with the unsent records of several streams, taken from the streams
+that have waited longest. A round is in flight until its records have appeared in the log. Only a few rounds may be in
+flight, and further records accumulate meanwhile. A higher load thus makes the messages larger, rather than more
+numerous.
 
 A broadcast is treated differently. News for all members, for example, puts the same record on thousands of streams, and
 each stream needs a message of its own. If reports and heartbeats waited behind those messages, the gateways would take
-the partition for stalled and reject orders. So the streams of a broadcast move to a *backlog*, which shares each round
-with the other streams. If a stream in the backlog gets another record, such as a report, it joins the normal queue
-again (decision 241).
+the partition for stalled and reject orders. So the streams of a broadcast move to a separate queue, the *backlog*,
+which gets only a share of each round. If a stream in the backlog gets another record, such as a report, it joins the
+normal queue again (decision 241).
 """
 
 import asyncio
@@ -33,40 +34,47 @@ from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.telemetry.log import logger
 
 RESEND_S = 0.5
-"""The time without progress after which a message counts as lost."""
+"""The resend timeout, in seconds. If no sent record becomes durable for this long, all records in flight are resent."""
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
-"""The most rounds in flight, and the size in bytes at which a round is full."""
+"""The maximum number of rounds in flight, and the size limit of a round in bytes. A round is a batch of messages."""
 ROUND_STREAMS = 64
-"""The most streams in one round. Without a limit, a broadcast to every member would hold up all other writers."""
-_STANDBY_DELAY_S = 0.25
-"""How long a standby replica waits for the lead to append a record before it sends its own copy.
+"""The maximum number of streams in one round, which is a batch of messages that are sent together.
 
-A shorter delay would also expire when the venue is merely overloaded, and the duplicates would add to that load.
+Without a limit, a broadcast to every member would be sent all at once, and would hold up all other writers.
+"""
+_STANDBY_DELAY_S = 0.25
+"""The seconds that a standby replica waits for the lead replica to append a record, before it sends its own copy.
+
+A shorter timeout would also expire when the venue is merely overloaded, and the duplicates would add to that load.
 """
 _CHALLENGE_DELAY_S, _CHALLENGE_PAUSE_S = 0.02, 5.0
-"""The shorter delay with which a standby *challenges* the lead, and the pause between two challenges.
+"""The timing of a standby replica's attempts to replace a slow lead replica, in seconds.
 
-A lead on a distant node delays every order, but by less than _STANDBY_DELAY_S, so it would never be replaced. Now and
-then, the standby therefore sends its copy after this shorter delay. If that copy arrives first, the standby becomes the
-lead. Otherwise it pauses its challenges, so that a busy log gets few duplicates.
+A lead on a distant node delays every order. But it stays within _STANDBY_DELAY_S, so the standby would never take over.
+The standby therefore *challenges* the lead now and then: it waits only _CHALLENGE_DELAY_S before it sends its own copy
+of a record. If that copy arrives first, the standby becomes the lead. Otherwise it does not challenge again for
+_CHALLENGE_PAUSE_S, so that a busy log gets few duplicates.
 """
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()
 
 _Waiting = dict[JetStreamPublication, MonotonicSeconds]
-"""Publications in the order in which to send them, each with the time at which its oldest unsent record was staged."""
+"""The publications that have unsent records, in sending order. Each maps to the time since which it has waited."""
 
 
 class _Round(NamedTuple):
-    """The messages that were sent together. `ends` has the stream position up to which each publication was sent."""
+    """A batch of messages that were sent together, and whose records are not all durable yet.
+
+    `ends` maps each publication in the batch to the stream position up to which it was sent.
+    """
 
     ends: dict[JetStreamPublication, int]
 
     def drop_durable(self) -> bool:
-        """Drop the publications whose messages are durable, and return whether there were any.
+        """Remove each publication whose sent records have all become durable. Return whether any was removed.
 
-        The caller postpones the resend even if only part of the round is durable. The server is then slow rather than
-        down, and a resend of the rest would make it slower still.
+        If so, the caller restarts the resend timer, even though other records may still be in flight. Partial progress
+        means that the server is slow rather than down, and a resend would make it slower still.
         """
         durable = [publication for publication, end in self.ends.items() if publication.is_durable_below(end)]
         for publication in durable:
@@ -75,7 +83,10 @@ class _Round(NamedTuple):
 
 
 class Outbox:
-    """The `Sender` of one partition. `publications` has the current publication of each stream."""
+    """Sends this process's records to one partition's log, and resends them until they are durable.
+
+    `publications` maps each stream's name to its current publication, which buffers the stream's records.
+    """
 
     def __init__(self, connection: Connection, tailer: FilteredTailer, record_bytes: int) -> None:
         self.record_bytes = record_bytes
@@ -99,43 +110,47 @@ class Outbox:
 
     @property
     def reason(self) -> str:
-        """The reason that records do not become durable, or ""."""
+        """The reason that sent records are not becoming durable despite resends, or "" if there is no such problem."""
         is_overdue = self._rounds and time.monotonic() > self._progressed_at + _RESENDS_UNTIL_UNAVAILABLE * RESEND_S
         if self._resends < _RESENDS_UNTIL_UNAVAILABLE and not is_overdue:
             return ""
         return f"{self._tailer.log.partition} does not accept records: {self._rejection or 'no quorum'}"
 
     def send(self, attempt: Attempt) -> None:
-        """Publish an attempt once. It may be lost."""
+        """Publish a single message, such as a claim, to the log. It is not resent, so it may be lost."""
         self._tailer.follow(attempt.stream)
         self._connection.publish(self._tailer.log.subject_of(attempt.stream), encode_attempt(attempt))
 
     # --- for publications
 
     def schedule(self, publication: JetStreamPublication) -> None:
-        """Send a publication's unsent records after this event loop iteration, if the window allows."""
+        """Send a publication's unsent records after this event loop iteration, or later if too much is in flight."""
         self._unsent[publication] = None
         if not self._is_flush_due:
             self._is_flush_due = True
             self._loop.call_soon(self.flush)
 
     def report_difference(self, publication: JetStreamPublication, position: int) -> None:
-        """Log a difference between replicas, and publish it for the indexers to report."""
+        """Log that the two replicas have computed different records, and tell the indexers, which report it."""
         log.error("replicas differ", partition=publication.partition, stream=publication.name, stream_position=position)
         self.send(Difference(publication.partition, publication.name, position))
 
     def fail(self, error: Exception) -> None:
-        """Fail the client."""
+        """Stop this process's stream client with a fatal error."""
         self._connection.fail(error)
 
     async def wait_for_progress(self) -> None:
-        """Wait until the fold changes."""
+        """Wait until this process has read more messages from the partition's log."""
         await self._tailer.known.wait_for_change()
 
     # --- for the tailer
 
     def on_attempt(self, stream: str, runs: Sequence[ReadRun]) -> None:
-        """Update a stream's publication after the tailer has applied an attempt to it."""
+        """Update a stream's publication after a message of that stream has been read from the log.
+
+        `runs` has the records that the message appended. If the stream has been claimed with a newer fencing token, the
+        publication has lost its ownership.
+        """
         publication = self.publications.get(stream)
         if publication is None or not publication.is_open:
             return
@@ -145,23 +160,25 @@ class Outbox:
                 was_standby = publication.is_standby
                 publication.advance(state, runs)
                 if was_standby and not publication.is_standby:
-                    # This standby has just become the stream's lead. Allow the next challenge at once, because the same
-                    # slow replica may still lead other streams.
+                    # This replica was the standby, and has just become the stream's lead. The other replica is
+                    # evidently slower, and may still lead other streams. So skip the usual pause before trying to
+                    # overtake it on the next stream.
                     self._next_challenge_at = 0.0
                 self._progressed[publication] = None
             return
         publication.mark_lost()
-        # Report the loss only if the new claim is another client's. This client may have claimed the stream again.
+        # The stream has been claimed with a newer fencing token. Notify the writer only if another client made that
+        # claim. It can also be this client's own claim, for a new publication.
         if state.owner != (self._connection.process, self._connection.instance):
             if not publication.is_released:
                 log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
-            # Call `on_lost` now, and not at the end of the batch. Otherwise the writer could find `lost` set before it
-            # has been notified.
+            # Call `on_lost` at once, instead of later in `on_batch_end` like `on_appended`. `publication.lost` is
+            # already set, and the writer must not see that flag before it gets the callback.
             if publication.on_lost is not None:
                 publication.on_lost()
 
     def on_batch_end(self) -> None:
-        """Notify the writers whose records have become durable, and send more rounds if the window has room again."""
+        """Notify the writers whose records have become durable, and send more records now that fewer are in flight."""
         progressed, self._progressed = self._progressed, {}
         for publication in progressed:
             if publication.on_appended is not None and not publication.lost:
@@ -176,7 +193,11 @@ class Outbox:
     # --- sending
 
     def flush(self) -> None:
-        """Send as many rounds as the window allows. A standby replica's records go out only if they are overdue."""
+        """Send waiting records in batches (rounds), until _WINDOW_ROUNDS of them are in flight.
+
+        If only a standby replica's records are waiting, hold them back for a while. The lead replica normally appends
+        the same records first, and then they need not be sent.
+        """
         self._is_flush_due = False
         while len(self._rounds) < _WINDOW_ROUNDS and not self._connection.is_stopped:
             if len(self._unsent) > ROUND_STREAMS:
@@ -201,10 +222,10 @@ class Outbox:
             self._rounds.append(self._send_round(waiting))
 
     def _defer_broadcasts(self) -> None:
-        """Move broadcasts to the backlog.
+        """Move the streams of a broadcast to a separate queue, `_backlog`, so that other records can overtake them.
 
-        A broadcast is a group of more than ROUND_STREAMS streams that are written by replicas, and that all have the
-        same unsent records.
+        A broadcast, such as news for all members, is recognized by its size: more than ROUND_STREAMS streams have the
+        same unsent records. Only streams that are written by replicas count.
         """
         groups: dict[object, list[JetStreamPublication]] = {}
         for publication in self._unsent:
@@ -216,9 +237,10 @@ class Outbox:
                     self._backlog[publication] = self._unsent.pop(publication)
 
     def _add_from_backlog(self, waiting: _Waiting) -> _Waiting:
-        """Return the streams for the next round: the oldest streams of the backlog, followed by `waiting`.
+        """Return the streams to send next: the longest-waiting streams of broadcasts (`_backlog`), and then `waiting`.
 
-        At least half of the round is open to the backlog, so the backlog drains however many other streams are waiting.
+        The broadcasts may always fill half of a round's ROUND_STREAMS, and more if `waiting` leaves room. So they
+        finish even if many other streams are waiting.
         """
         room = max(ROUND_STREAMS - len(waiting), ROUND_STREAMS // 2)
         oldest: _Waiting = {}
@@ -238,8 +260,8 @@ class Outbox:
         ends, size = {}, 0
         for publication in islice(waiting, ROUND_STREAMS):
             subject = self._tailer.log.subject_of(publication.name)
-            # The tailer must follow the stream, or it would not see these records being appended. It may have dropped
-            # the stream while that was released and idle.
+            # Make sure that this process receives the stream's messages, because that is how it learns that these
+            # records are durable. The tailer may have unsubscribed while the stream was released and idle.
             self._tailer.follow(publication.name)
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
@@ -248,8 +270,8 @@ class Outbox:
                 self._connection.publish(subject, data, self._reply_subject if self._resends else "")
                 ends[publication], size = message.first + message.count, size + len(data)
             if publication.unsent_since is None:
-                # Everything is sent, so take the stream out of the queues. Its next records then queue up behind the
-                # streams that are still waiting.
+                # All of this stream's records are sent, so take it out of both queues. When it gets new records, it
+                # goes to the back of the queue, behind the streams that are still waiting.
                 self._unsent.pop(publication, None)
                 self._backlog.pop(publication, None)
         return _Round(ends)
@@ -279,24 +301,24 @@ class Outbox:
                     self._resend()
 
     async def _is_leader_isolated(self) -> bool:
-        """Return whether a resend would go to a leader that has lost its quorum, but has not stepped down yet.
+        """Return whether the log's leader has lost its quorum, but has not stepped down yet.
 
-        Such a leader cannot commit the resent messages, and they would delay its recovery. When the server rejoins the
-        cluster, it must discard its uncommitted messages before it catches up, and it discards only about one per
-        second.
+        Nothing should be resent to such a leader. It cannot commit the messages, and they would delay its recovery.
+        When the server rejoins the cluster, it must discard its uncommitted messages before it catches up, and it
+        discards only about one per second.
         """
         with suppress(ConnectionError):
             return (await self._tailer.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)
         return False
 
     async def _check_for_gaps(self) -> None:
-        """Raise StreamClientError if a writer has staged a record beyond the end of its stream."""
+        """Raise StreamClientError if a writer has skipped stream positions. Its records could never be appended."""
         gaps = {each: each.gap_at for sent in self._rounds for each in sent.ends if each.gap_at is not None}
         if not gaps:
             return
         with suppress(ConnectionError):
-            # Sync first, because the gap may not be real. The writer may continue after records that are committed, but
-            # that the fold has not received yet.
+            # Read the log to its end before blaming the writer. The positions that seem to be skipped may hold
+            # committed records that this process has not received yet.
             await self._tailer.sync()
             for publication, first in gaps.items():
                 publication.rewind()

@@ -1,8 +1,8 @@
-"""Splits an index entry or a floor that is too large for one message. Sans-I/O.
+"""Splits an index entry or a retention floor that is too large for one NATS message. Sans-I/O.
 
 The *parts* are stored as separate messages on the index subject. A small *head*, which lists their sequence numbers, is
-stored in place of the index entry or floor. Parts, heads and excerpts each start with a prefix, by which a reader tells
-them from index entries.
+stored in place of the index entry or floor. The index subject thus carries several kinds of message. To tell them from
+index entries, parts, heads and excerpts each start with their own prefix.
 """
 
 import msgspec
@@ -13,14 +13,21 @@ ENVELOPE_BYTES = 4096
 
 
 class Head(msgspec.Struct, array_like=True, frozen=True):
-    """Lists the parts of a split index entry or floor: their sequence numbers in order, and their total bytes."""
+    """The message that stands in for a large index entry or floor, whose content is stored in several parts.
+
+    `sequences` has the sequence numbers of the parts, in order. `size` is the content's size in bytes.
+    """
 
     sequences: list[int]
     size: int
 
 
 def split_into_parts(content: bytes, max_payload: int, *, is_forced: bool = False) -> list[bytes]:
-    """Split `content` into part messages. Return an empty list if it fits in one message, unless `is_forced`."""
+    """Split `content` into messages that each fit in `max_payload`.
+
+    If `content` already fits in one message, return an empty list. With `is_forced`, return it as a single part
+    instead.
+    """
     size = max_payload - ENVELOPE_BYTES
     if len(content) <= size and not is_forced:
         return []
@@ -28,17 +35,20 @@ def split_into_parts(content: bytes, max_payload: int, *, is_forced: bool = Fals
 
 
 def join_parts(parts: list[bytes]) -> bytes:
-    """Reassemble the content. It has its own checksum, so a missing or wrong part is detected when it is decoded."""
+    """Join the messages from `split_into_parts` to get the original content.
+
+    Nothing is checked here. The content has its own checksum, so a missing or wrong part is detected on decoding.
+    """
     return b"".join(part.removeprefix(PART) for part in parts)
 
 
 def encode_head(head: Head) -> bytes:
-    """Encode a head as a message."""
+    """Encode the message that lists the parts of some split content."""
     return HEAD + msgspec.msgpack.encode(head)
 
 
 def decode_head(data: bytes) -> Head | None:
-    """Decode a head, or return None for any other message."""
+    """Decode a message that lists the parts of some split content. Return None for any other message."""
     if not data.startswith(HEAD):
         return None
     try:
@@ -48,5 +58,8 @@ def decode_head(data: bytes) -> Head | None:
 
 
 def is_index_entry(data: bytes) -> bool:
-    """Return whether a message on the index subject is an index entry, or the head of a split index entry."""
+    """Return whether a message on the index subject is an index entry, rather than a part or an excerpt.
+
+    If an index entry is split into parts, the message that lists the parts counts as the entry.
+    """
     return not data.startswith((PART, EXCERPT))

@@ -1,4 +1,4 @@
-"""The writer's side of a stream: retains records until the fold has appended them (architecture, rule 4)."""
+"""The writer's side of a stream: buffers each record until it has appeared in the log (architecture, rule 4)."""
 
 import time
 from collections import deque
@@ -17,15 +17,18 @@ from exchange.streams.jetstream.fold import StreamFold
 from exchange.streams.jetstream.messages import Append
 
 MESSAGE_BYTES = 256 * 1024
-"""The maximum size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""
+"""The size limit, in bytes, for packing several records into one NATS message.
+
+It is well below the server's default `max_payload` of 1 MiB.
+"""
 _RECORD_OVERHEAD_BYTES, _RUN_OVERHEAD_BYTES = 5, 16
 _RUN_RECORDS = 4096
-"""Maximum records per run, because a reader handles a whole run in one call."""
+"""The maximum number of records in one run. A reader processes a whole run in one call, so this bounds that call."""
 _UNCOMPARED_BYTES = 256 * 1024
-"""The size limit of the buffer of the other replica's records that this replica has not computed yet.
+"""The size limit, in bytes, of the buffer that lets a lagging replica check its output.
 
-The records are buffered so that this replica can compare its own output with them later. Above the limit, the oldest
-are dropped.
+When the other replica is ahead, its records are buffered until this replica has computed the same positions and can
+compare the two. Above the limit, the oldest records are dropped without being compared.
 """
 
 
@@ -39,7 +42,7 @@ class _Run(NamedTuple):
 
 
 class Sender(Protocol):
-    """Performs the I/O of a partition's publications."""
+    """Sends the records of a partition's publications to the log. Publications do no I/O themselves."""
 
     record_bytes: int
 
@@ -50,16 +53,19 @@ class Sender(Protocol):
         """Report that the stream's record at `position` differs from the one that this replica has computed."""
 
     def fail(self, error: Exception) -> None:
-        """Fail the client."""
+        """Stop this process's stream client with a fatal error."""
 
     async def wait_for_progress(self) -> None:
-        """Wait until any publication is opened or lost, or its end advances."""
+        """Wait until any publication is opened, loses its stream to another owner, or has more durable records."""
 
 
 class JetStreamPublication(Publication):
-    """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `durable` are equal.
+    """Writes one stream on JetStream, and buffers each record until it is durable.
 
-    A publication without a replica `tag` has claimed its stream, and writes with the `fencing_token` of that claim.
+    It implements both `Publication` and `ExclusivePublication`. With a replica `tag`, it shares the stream with the
+    other replica. Without one, it has claimed the stream, and writes with the `fencing_token` of that claim.
+
+    `end`, `appended` and `durable` are always equal, because on JetStream a record is durable as soon as it is visible.
     """
 
     def __init__(self, sender: Sender, partition: str, name: str, tag: str | None, from_end: bool) -> None:
@@ -79,7 +85,7 @@ class JetStreamPublication(Publication):
         self.on_lost: Callable[[], None] | None = None
         self.on_wanted: Callable[[], None] | None = None
         self.on_resumed: Callable[[ExclusivePublication], None] | None = None
-        """Part of the interface, but never called on this engine, because a reconnect loses no record or claim."""
+        """The callback for a reconnect. It is never called on JetStream, where a reconnect loses no record or claim."""
         self._sender = sender
         self.starts_at_end = from_end
         self._identical_records = False
@@ -92,7 +98,10 @@ class JetStreamPublication(Publication):
     # --- the writer's interface
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Stage the next records, unless ownership was lost. Records that the stream already has are not sent."""
+        """Queue the stream's next records for sending. Do nothing if another process has taken over the stream.
+
+        Records at positions that the stream already has are not sent.
+        """
         assert not self.starts_at_end, "staged before the end was known"
         if self.lost or not payloads:
             return
@@ -126,7 +135,10 @@ class JetStreamPublication(Publication):
         self.retained_bytes = 0
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Discard the staged records and continue at `position`. For clocks, whose records are all identical."""
+        """Discard the staged records and continue at `position`.
+
+        Only clocks may call this, because it also declares that all records of the stream are identical.
+        """
         self.restart(position)
         self._identical_records = True
 
@@ -135,13 +147,13 @@ class JetStreamPublication(Publication):
         await self._sender.wait_for_progress()
 
     def release(self) -> None:
-        """Mark the stream as released, so that a process that probes this owner is told that the stream is free."""
+        """Allow other processes to claim the stream, once the records that are already staged have become durable."""
         self.is_released = True
 
     # --- the engine's interface
 
     def open(self, state: StreamFold) -> None:
-        """Start to write to a stream that this process has claimed or shared."""
+        """Start sending, once the log shows that this process may write the stream, as its owner or as a replica."""
         self.is_open, self.fencing_token = True, state.fencing_token
         if self.starts_at_end:
             self.starts_at_end, self.next = False, StreamPosition(state.end)
@@ -149,7 +161,11 @@ class JetStreamPublication(Publication):
         self._sender.schedule(self)
 
     def advance(self, state: StreamFold, appended: Sequence[ReadRun]) -> None:
-        """Discard the retained records that the stream now has. `appended` are the stream's newest records."""
+        """Move to the stream's new end, and drop the buffered records that have thus become durable.
+
+        `appended` has the records that the stream has just gained. If the other replica wrote them, they are compared
+        with this replica's own output.
+        """
         self.end = self.appended = self.durable = end = state.end
         self.is_standby = state.lead_tag not in (None, self.tag)
         if self.is_standby:
@@ -161,7 +177,7 @@ class JetStreamPublication(Publication):
             self._unsent.popleft()
 
     def mark_lost(self) -> None:
-        """Note that the stream has been claimed with a higher fencing token, and discard the staged records."""
+        """Note that a newer claim has taken the stream from this publication, and discard the staged records."""
         self.lost, self.is_open = True, False
         self.restart(self.next)
 
@@ -172,17 +188,20 @@ class JetStreamPublication(Publication):
 
     @property
     def gap_at(self) -> int | None:
-        """The position of the first retained record if that is beyond the stream's end, or else None."""
+        """The position of the oldest buffered record, if the writer has skipped positions before it. Otherwise None.
+
+        For example, if the stream ends at 10 and the oldest buffered record is at 12, this is 12.
+        """
         return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
 
     def summarize_unsent(self) -> tuple[bytes, bytes, int] | None:
-        """Return a cheap fingerprint of the unsent records: the first and the last payload, and `retained_bytes`."""
+        """Return a cheap fingerprint of the unsent records, to find streams that are about to send the same records."""
         if not self._unsent:
             return None
         return self._unsent[0].payloads[0], self._unsent[-1].payloads[-1], self.retained_bytes
 
     def take_message(self) -> Append:
-        """Dequeue unsent records for one message."""
+        """Take as many unsent records as fit in one message, and return that message."""
         first, size = self._unsent[0].first, 0
         runs: list[tuple[LogTimeNs, list[bytes]]] = []
         while self._unsent and (not runs or size + self._unsent[0].size <= MESSAGE_BYTES):
@@ -192,14 +211,15 @@ class JetStreamPublication(Publication):
         return Append(self.partition, self.name, StreamPosition(first), self.fencing_token, self.tag, runs)
 
     def is_durable_below(self, end: int) -> bool:
-        """Return whether all staged records below `end` are durable, so that they are no longer retained."""
+        """Return whether all staged records before the stream position `end` are durable."""
         return not self._retained or self._retained[0].first >= end
 
     def rewind(self) -> None:
-        """Queue all retained records again, because a message may have been lost."""
+        """Queue all records that are not durable yet for a resend, because a message may have been lost."""
         if self._identical_records and self.gap_at is not None:
-            # A clock has staged a tick beyond the stream's end, so the fold ignores it. Drop the tick instead of
-            # resending it. All ticks are identical, so the clock's next tick replaces it.
+            # The writer is a clock, and its tick is at a position beyond the stream's end, so the tick cannot be
+            # appended. Drop the tick instead of resending it. Nothing is lost, because all ticks are identical and
+            # another will follow.
             self.restart(self.next)
         self._unsent = self._retained.copy()
 

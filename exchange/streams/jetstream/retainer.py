@@ -1,8 +1,10 @@
-"""Applies `history = "remove"`: raises the floors of the logs, and later purges the messages below them.
+"""Removes old messages from the JetStream logs, if the config has `history = "remove"`.
 
 JetStream's own retention limits cannot be used, because they would remove records that a checkpoint still needs.
-Retention runs in periodic passes. One pass publishes a floor, and only the next pass purges up to it. By then every
-server has the floor, so a reader that misses a purged message can always find out why.
+
+Retention runs in periodic passes. One pass publishes a *floor*, the point in a log below which messages will be
+removed. Only the next pass purges those messages. By then every server has stored the floor, so a reader that finds a
+message missing can always tell whether retention removed it.
 """
 
 import asyncio
@@ -46,21 +48,23 @@ from exchange.telemetry.failure_streak import FailureStreak
 from exchange.telemetry.log import logger
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
-"""The shortest and the longest interval between passes. Within these bounds, the interval is `history_s`."""
+"""The minimum and maximum seconds between two retention passes. Within these bounds, the interval is `history_s`."""
 _PURGE_MESSAGES = 10_000
-"""The minimum range of sequence numbers that one purge request covers.
+"""The base size of one purge request, in sequence numbers. `_purge` uses larger requests on a long log.
 
-A long purge is split into several requests, because a server stores no new message while it handles one.
+A large purge is split into several requests, because a server stores no new message while it handles one.
 """
 _STEPS = 16
-"""Sets the smallest step by which a long log's floor rises: about 1/_STEPS of the messages that are kept.
+"""The divisor that sets the minimum size of a purge: about 1/_STEPS of the messages that a long log keeps.
 
-Smaller steps would waste work. Even for a small purge, the server reads every file that contains the subject.
+Smaller, more frequent purges would waste work. Even for a small purge, the server reads every file that contains the
+subject.
 """
 INLINE_FLOOR_BYTES = 4096
-"""The size above which a floor is stored in parts.
+"""The maximum size, in bytes, of a retention floor that is stored as a single message.
 
-Readers check for a new floor after each batch. If the floor is in parts, that check fetches only its small head.
+Readers fetch the latest floor message after each batch, to see whether it has changed. To keep that cheap, a larger
+floor is stored in parts, and its floor message only lists the parts.
 """
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
@@ -69,23 +73,24 @@ log = logger()
 
 @dataclass(slots=True)
 class _Needed:
-    """What the checkpoints need of one partition: its records from `position`, and some streams from given positions.
+    """The records of one partition that must be kept, so that decoders can restart from their checkpoints.
 
-    `position` is None if the partition is no decoder's input.
+    `position` is the first partition position that a decoder would read as input, or None if no decoder reads the
+    partition. `streams` maps each stream of snapshots to its first needed position.
     """
 
     position: int | None = None
     streams: dict[str, int] = field(default_factory=dict)
 
     def is_after(self, fold: PartitionFold) -> bool:
-        """Return whether every needed record comes after `fold`, so that the log up to `fold` may be removed."""
+        """Return whether the log may be removed up to `fold`, because all needed records come later."""
         if self.position is not None and fold.end > self.position:
             return False
         return all(fold.end_of(stream) <= first for stream, first in self.streams.items())
 
 
 class NatsRetainer:
-    """The retention task of one indexer. Several indexers can safely run theirs at the same time."""
+    """Periodically removes old messages from all logs. Every indexer runs one, and they can safely overlap."""
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
         self.retention = retention
@@ -93,24 +98,26 @@ class NatsRetainer:
         self._connection = connection
         self._tailers = tailers
         self._seen: dict[str, Floor] = {}
-        """The floors as of the previous pass."""
+        """Each partition's floor after the previous retention pass. The next pass purges the messages below it."""
         self._purged: dict[str, Floor] = {}
 
     async def run(self) -> None:
-        """Apply the policy until cancelled. A failure is logged, and the next pass retries."""
+        """Run a retention pass at intervals, until cancelled. A failure is logged, and the next pass retries."""
         while True:
             await asyncio.sleep(min(max(self.retention.age_s, _MIN_POLL_S), _MAX_POLL_S))
             if self.retention.history != REMOVE:
                 continue
             try:
                 for tailer in self._tailers.values():
-                    # Bring paused folds up to date too. All partitions share one cutoff time, and the checkpoints of
-                    # any partition can hold that time back.
+                    # This indexer's state of a partition is stale while other indexers read that partition for it.
+                    # Refresh the state first. Retention uses one cutoff time for all partitions, and computing that
+                    # time needs the current state of each.
                     if tailer.is_paused:
                         await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:
-                # Only log the error. If this task failed, it would fail the connection, and so stop the indexing too.
+                # Log the error instead of raising it. An exception from this task would fail the indexer's connection,
+                # which would stop the indexing too.
                 is_unexpected = not isinstance(error, LogError | ConnectionError)
                 log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
                 self.failures.add(reason_of(error))
@@ -118,9 +125,11 @@ class NatsRetainer:
                 self.failures.clear()
 
     async def apply(self, now_ns: UtcNs) -> None:
-        """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors.
+        """Run one retention pass: purge the messages below the previous pass's floors, and then publish higher floors.
 
-        `now_ns` is venue time, so that a wrong system clock removes nothing early.
+        A floor announces the point below which a log will be purged. The purge waits for the next pass, so that every
+        server has stored the announcement by then. `now_ns` is venue time, so that a wrong system clock removes nothing
+        early.
         """
         for name, floor in self._seen.items():
             purged = self._purged.get(name) or Floor(PartitionFold(name))
@@ -132,9 +141,9 @@ class NatsRetainer:
         if not all(tailer.is_open for tailer in tailers.values()):
             return
         needed = await self._find_needed()
-        # Find one cutoff time for all partitions, as if they shared one log. If a checkpoint needs one partition's
-        # records from some time on, the other partitions keep their records from that time on too. An audit needs the
-        # same period of every partition.
+        # Find the cutoff, the time before which records may be removed. It is the same for all partitions, because an
+        # audit needs the same period of each. So if a checkpoint needs older records of one partition, the cutoff moves
+        # back for all of them.
         cutoff = now_ns - self.retention.age_s * SECOND_NS
         for name in needed.keys() & tailers.keys():
             cutoff = await _lower_cutoff(tailers[name], needed[name], cutoff)
@@ -143,7 +152,7 @@ class NatsRetainer:
             self._seen[name] = await tailers[name].log.fetch_floor()
 
     async def _find_needed(self) -> defaultdict[str, _Needed]:
-        """Return what the latest checkpoints of the replicas need, by partition."""
+        """Return what each partition must keep, so that decoders can restart from their latest checkpoints."""
         command = self._tailers[COMMAND]
         reader, needed = StreamReader(command.log), defaultdict[str, _Needed](_Needed)
         for name in self.retention.checkpoints:
@@ -173,8 +182,8 @@ class NatsRetainer:
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
         data = await fit_in_message(self._connection, reader.partition, data, is_split=len(data) > INLINE_FLOOR_BYTES)
-        # Publish the floor only if `current` is still the latest floor, which the server checks. Otherwise this floor
-        # could replace a higher one that another indexer has just published.
+        # Have the server store the new floor only if `current` is still the latest floor (a compare-and-set). Otherwise
+        # the new floor could replace a higher one that another indexer has just published.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)
         error = decode_api_error(await self._connection.request(subject, data, _TIMEOUT_S, expected))
@@ -182,14 +191,17 @@ class NatsRetainer:
             raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
 
     async def _purge(self, tailer: LogTailer, purged: Floor, floor: Floor) -> None:
-        """Remove the messages below a floor. The message at the floor stays, for `NatsLogReader.verify` to read."""
+        """Remove the messages below `floor`. `purged` is the floor of the previous purge.
+
+        The message at the floor itself stays, because readers fetch it to check that the log has not been replaced.
+        """
         reader, size = tailer.log, _PURGE_MESSAGES + 2 * _measure_step(tailer, floor.fold)
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
         if partition == SESSION:
             for name in floor.fold.streams:
-                # Purge a journal only if its floor has moved since the last purge. That saves requests for all the
-                # sessions that have been idle.
+                # Purge a session's journal only if its first kept record has changed since the last purge. This saves
+                # requests for each session that has been idle.
                 if floor.cursor_of(name).state != purged.cursor_of(name).state:
                     ends[reader.subject_of(name)] = min(base, floor.cursor_of(name).sequence + 1)
         else:
@@ -204,12 +216,20 @@ class NatsRetainer:
 
 
 def _measure_step(tailer: LogTailer, floor: PartitionFold) -> int:
-    """Return the smallest rise of the floor, in messages, that is worth a purge. `floor` is the proposed new floor."""
+    """Return the minimum number of messages that a purge must remove to be worth its cost.
+
+    The minimum grows with the number of messages that would be kept above `floor`. It is 0 for a short log.
+    """
     return max(0, tailer.fold.sequence - floor.sequence - tailer.log.reach) // _STEPS
 
 
 async def _complete_placements(reader: NatsLogReader, current: Floor, fold: PartitionFold) -> PartitionFold:
-    """Return a copy of `fold` to store in the next floor. It has all placements of the log, and no excerpts."""
+    """Return a copy of `fold` that is fit to be stored in a new floor.
+
+    A fold's placements locate the records that are never removed, such as reference data. `fold` may have only the
+    recent placements, and the purge removes the index entries that have the older ones. So the copy gets all
+    placements. Its list of excerpts is empty, because the purge removes those messages too.
+    """
     if fold.placed_from <= current.fold.end:
         added = [it for it in fold.placements if it.position >= current.fold.end]
     else:
@@ -219,21 +239,25 @@ async def _complete_placements(reader: NatsLogReader, current: Floor, fold: Part
 
 
 async def _list_clock_steps(tailer: LogTailer) -> list[Placement]:
-    """Return the placements of the records with which an operator has accepted the system clock."""
+    """Return the sequence number and time of each record with which an operator has accepted a step of the clock."""
     return [it.placement for it in await StartupReader(tailer.fold, (venue_time.STREAM,)).read_all(tailer.log)]
 
 
 def _correct_time(fold: PartitionFold, steps: Sequence[Placement]) -> UtcNs:
-    """Return the venue time of an earlier fold, corrected so that it never decreases along the log.
+    """Return the venue time at `fold`, adjusted so that the result never decreases from one fold to a later one.
 
-    The binary search for the cutoff requires that order. Venue time goes back only when an operator accepts a clock
-    step. So the fold's time is capped at the time of each step that was accepted after the fold.
+    Retention finds its cutoff time in the log by binary search, which needs sorted times. But venue time goes back if
+    an operator accepts a backward step of the clock. `steps` lists the accepted steps. For example, suppose that `fold`
+    is from 11:30, and that the clock was later set back from 12:00 to 11:00. The result is then 11:00.
     """
     return min([fold.clock.time, *(step.sequencing_time for step in steps if step.sequence > fold.sequence)])
 
 
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
-    """Return `cutoff`, or an earlier time if the checkpoints need records of this partition from before `cutoff`."""
+    """Return the time before which this partition's records may be removed.
+
+    This is `cutoff`, or the time of the oldest record that a checkpoint needs, whichever is earlier.
+    """
     if needed.is_after(tailer.fold):
         return cutoff
     last, steps = tailer.fold.sequence, await _list_clock_steps(tailer)
@@ -250,10 +274,10 @@ async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> Ut
 
 
 async def _find_tails(tailer: LogTailer, current: Floor, fold: PartitionFold) -> dict[str, StreamCursor]:
-    """Return, for a new floor at `fold`, the cursors from which session journals must be kept below that floor.
+    """Find the session journals that must keep some records below a new floor at `fold`. Return where each must start.
 
-    A gateway that takes over a session reads the journal from its last full state record. If that record is below the
-    new floor, the journal gets a cursor, and retention keeps the journal's messages after the cursor.
+    A gateway that takes over a session reads the journal from the last record with the session's full state. So
+    retention must keep the journal from that record on, even if the record is below the floor.
     """
     reader, tails = StreamReader(tailer.log), {}
     for name, state in fold.streams.items():
