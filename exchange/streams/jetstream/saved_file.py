@@ -33,11 +33,11 @@ _HEADER = struct.Struct("<qBI")
 _FOOTER = struct.Struct("<II")
 """The last bytes of a file: the size and the CRC-32 of its table."""
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
-"""The size limits of a batch. The message that reaches either limit is the batch's last."""
+"""The maximum size of a batch, in messages and in bytes. A batch ends with the message that reaches either limit."""
 
 
 class MessageKind(IntEnum):
-    """What a saved message holds, which decides its subject."""
+    """The type of a saved message. A restore uses it to choose the NATS subject on which to publish the message."""
 
     ATTEMPT = 1
     INDEX = 2
@@ -53,21 +53,23 @@ class SavedMessage(NamedTuple):
     data: bytes
 
     def parse(self) -> NatsLogEntry:
-        """Return the entry that a reader of the restored log gets."""
+        """Decode the message into a log entry, the same one that a reader would get from the log after a restore."""
         attempt = decode_attempt(self.data) if self.kind == MessageKind.ATTEMPT else None
         return NatsLogEntry(self.sequence, self.time, len(self.data), attempt, self.is_index)
 
     @property
     def is_index(self) -> bool:
-        """Whether the message is an index entry or its head."""
+        """Whether the message is an index entry, or the head that lists the parts of a split index entry."""
         return self.kind == MessageKind.INDEX and is_index_entry(self.data)
 
 
 class Batch(msgspec.Struct, array_like=True, gc=False):
-    """A group of messages that are read together: the `count` messages after the sequence number `after`.
+    """Describes consecutive messages of a file, which are read and checksummed as one unit.
 
-    An index entry always has a batch to itself. `original` is the sequence number that the batch's first message had in
-    the cluster. `original` is 0 for the floor and for the messages below the floor.
+    The batch has the `count` messages after the sequence number `after`. An index entry always has a batch to itself.
+
+    A backup renumbers its messages. `original` is the sequence number that the batch's first message had in the
+    cluster. It is 0 for the messages that store the retention floor, and for the messages before those.
     """
 
     after: int
@@ -85,12 +87,13 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True):
-    """Identifies the cluster's log that was saved.
+    """Says which log of the cluster a backup was taken from, and how much of that log the backup has.
 
-    `floor` and `last` are the cluster's sequence numbers of the floor and of the last saved message.
+    `floor` is the sequence number of the log's retention floor, and `last` is that of the last saved message. Both are
+    in the cluster's numbering.
 
-    Each backup compares some of the previously saved messages with the cluster. `rechecked` is the sequence number, in
-    the backup, after which the next backup continues that comparison.
+    Each backup also spot-checks a few older saved messages against the cluster. The next backup continues that check
+    after the sequence number `rechecked`, which is in the backup's own numbering.
     """
 
     generation: int
@@ -99,18 +102,19 @@ class Origin(msgspec.Struct, array_like=True, frozen=True):
     rechecked: int = 0
 
     def continues(self, earlier: "Origin | None") -> bool:
-        """Return whether this backup can reuse the files of an earlier one.
+        """Return whether this backup can reuse the files of an earlier backup.
 
-        It cannot after a restore or a rise of the floor, because both change the numbering of the saved messages.
+        It cannot if the cluster has been restored since then, or if retention has raised the floor. Either event
+        changes the sequence numbers that the messages get in a backup.
         """
         return earlier is not None and (earlier.generation, earlier.floor) == (self.generation, self.floor)
 
 
 class Table(msgspec.Struct, array_like=True):
-    """The table at the end of a file.
+    """The table of contents at the end of a backup file. It lists the file's batches of messages.
 
-    `last` is the sequence number of the file's last message. `floor` is the sequence number of the log's floor, or 0 if
-    the log has none. `origin` is valid only in a log's last file.
+    `last` is the sequence number of the file's last message. `floor` is the sequence number of the message that stores
+    the retention floor, or 0 if there is none. `origin` is valid only in the last file of a log.
     """
 
     last: int
@@ -120,11 +124,11 @@ class Table(msgspec.Struct, array_like=True):
 
     @property
     def end_offset(self) -> int:
-        """The file offset that follows the last message."""
+        """The file offset at which the last message ends."""
         return self.batches[-1].offset + self.batches[-1].size if self.batches else len(_MAGIC)
 
     def add(self, message: SavedMessage, original: int) -> bytes:
-        """Note the next message, and return its bytes in the file."""
+        """Add the next message to the table, and return the bytes that the caller must write to the file."""
         encoded = _HEADER.pack(message.time, message.kind, len(message.data)) + message.data
         if message.is_index or not self._has_room(original):
             self.batches.append(Batch(self.last, self.end_offset, original, message.is_index))
@@ -146,9 +150,10 @@ class Table(msgspec.Struct, array_like=True):
 
 
 class SavedFileWriter:
-    """Writes one file, with the messages that follow the sequence number `after`.
+    """Writes one file of a backup. The file's first message gets the sequence number `after + 1`.
 
-    `floor` is the sequence number of the log's floor if an earlier file contains it, and otherwise 0.
+    If an earlier file stores the log's retention floor, `floor` is the sequence number of that message. Otherwise
+    `floor` is 0.
     """
 
     def __init__(self, file: BinaryIO, after: int, floor: int) -> None:
@@ -161,14 +166,17 @@ class SavedFileWriter:
         self._file.write(self.table.add(SavedMessage(self.table.last + 1, time, kind, data), original))
 
     def finish(self, origin: Origin | None) -> None:
-        """Write the table."""
+        """Complete the file by writing its table of contents."""
         self.table.origin = origin
         encoded = zstandard.compress(msgspec.msgpack.encode(self.table))
         self._file.write(encoded + _FOOTER.pack(len(encoded), zlib.crc32(encoded)))
 
 
 class SavedFile:
-    """Reads one file, whose messages follow the sequence number `after`. Raises LogError for damage, or OSError."""
+    """Reads one file of a backup. The file's first message has the sequence number `after + 1`.
+
+    The methods raise LogError if the file is damaged, and OSError if it cannot be read.
+    """
 
     def __init__(self, path: Path, after: int) -> None:
         self.path = path
@@ -176,7 +184,7 @@ class SavedFile:
 
     @cached_property
     def table(self) -> Table:
-        """The table, which is read on first use."""
+        """The file's table of contents, which is read on first use."""
         with self.path.open("rb") as file:
             magic = file.read(len(_MAGIC))
             if magic == _MAGIC:
@@ -220,7 +228,7 @@ class SavedFile:
 
 
 def name_file(partition: str, after: int) -> str:
-    """Return the name of the file with the messages that follow a sequence number."""
+    """Return the name of the backup file whose first message has the sequence number `after + 1`."""
     return f"{partition}.{after:012}.messages" if after else f"{partition}.messages"
 
 

@@ -1,11 +1,11 @@
-"""A partition's log as files in a backup, and the `History` of such files.
+"""Writes a partition's log to the files of a backup, and reads those files without a NATS server.
 
 The files contain exactly the messages that a restore will publish, each with its original timestamp. A server numbers
 the messages of a new log from 1 without gaps, so the files must number them in the same way. But retention leaves gaps
-in the source log. `SavedLogWriter` therefore renumbers the messages, and writes a floor and index entries that refer to
-the new numbers. No record's position or time changes.
+in the source log. `SavedLogWriter` therefore renumbers the messages. Index entries and the retention floor contain
+sequence numbers, so it rewrites those too. No record's position or time changes.
 
-The files have no excerpts. The indexers write new ones after a restore.
+Excerpts are not saved, because they only cache other messages. The indexers write new ones after a restore.
 
 A file never changes, so the next backup reuses the old files and adds new ones (decision 267).
 """
@@ -54,11 +54,12 @@ from exchange.streams.jetstream.saved_file import (
 )
 
 FILE_BYTES = 32 * 1024 * 1024
-"""The size at which a file is full. The next message starts a new file."""
+"""The size at which a backup file is full. The next message starts a new file."""
 SMALL_FILE_BYTES = 256 * 1024
-"""The size below which the previous backup's last file is not reused, but rewritten together with the new messages.
+"""The minimum size that the last file of a backup must have for the next backup to reuse it.
 
-This keeps frequent backups from leaving many small files.
+The next backup copies the messages of a smaller file into a new file, and appends to that. Otherwise frequent backups
+would leave many small files.
 """
 
 CreateFile = Callable[[str], AbstractContextManager[BinaryIO]]
@@ -66,7 +67,11 @@ CreateFile = Callable[[str], AbstractContextManager[BinaryIO]]
 
 
 class SavedLogWriter:
-    """Writes a log: first `begin` or `resume`, then `add`, and then `finish`. Call `close` in any case."""
+    """Writes one partition's log to the files of a backup.
+
+    Call `begin` or `resume` first, then `add` for each entry, and then `finish`. Always call `close`, even after an
+    error.
+    """
 
     _file: SavedFileWriter
 
@@ -76,7 +81,10 @@ class SavedLogWriter:
         self._opened = ExitStack()
 
     def begin(self, floor: Floor, spared: Sequence[NatsLogEntry]) -> None:
-        """Begin a log that has `floor`. `spared` are the attempts up to the floor that are still needed, in order."""
+        """Start a full backup of the log, by writing the retained messages below `floor`, and then `floor` itself.
+
+        `spared` has those messages in log order. Retention has kept them because they are still needed.
+        """
         self._open_file(0, 0)
         if floor.fold.sequence:
             for entry in spared:
@@ -89,7 +97,10 @@ class SavedLogWriter:
             self._add_to_index(time, parts, 0)
 
     def resume(self, previous: "SavedLog") -> list[Path]:
-        """Continue the log of the previous backup. Return the old files that the caller must add to the new backup."""
+        """Start an incremental backup that continues `previous`.
+
+        Return the files of `previous` that are reused. The caller must add them to the new backup.
+        """
         self._fold, last = previous.fold_to_end(), previous.files[-1]
         if last.table.end_offset >= SMALL_FILE_BYTES:
             self._open_file(previous.length, last.table.floor)
@@ -101,7 +112,7 @@ class SavedLogWriter:
         return [file.path for file in previous.files[:-1]]
 
     def add(self, entry: NatsLogEntry) -> None:
-        """Write the next entry after the floor."""
+        """Write the next entry of the source log. The entry must be above the retention floor."""
         if entry.attempt is not None:
             self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt), entry.sequence)
             self._fold.apply(replace(entry, sequence=self._fold.sequence + 1))
@@ -109,8 +120,9 @@ class SavedLogWriter:
             messages = _split(encode_index_entry(self._fold), self._fold.sequence + 1)
             self._add_to_index(entry.time, messages, entry.sequence)
         else:
-            # This is a floor, a part, an excerpt or a malformed message. Save an empty placeholder instead, because the
-            # fold uses only the timestamp of such a message.
+            # A restore does not need the content of this message: it is a floor, an excerpt, a part of a split message,
+            # or malformed. But its timestamp advances the fold's clock, so save an empty placeholder with the same
+            # timestamp.
             self._add_to_index(entry.time, [PART], entry.sequence)
 
     def finish(self, origin: Origin) -> None:
@@ -139,21 +151,24 @@ class SavedLogWriter:
 
 
 def _split(content: bytes, sequence: int) -> list[bytes]:
-    """Return the messages that store an index entry or a floor, starting at `sequence`.
+    """Split an encoded index entry or floor into messages, of which the first will be stored at `sequence`.
 
-    If `content` fits in one message, it is the only message. Otherwise they are a head, followed by the parts.
+    If `content` fits in one message, return only that message. Otherwise return a head message that lists the sequence
+    numbers of the parts, followed by the parts.
     """
-    # Split by the smallest `max_payload` that a restore accepts, so that the parts fit on any server.
+    # The `max_payload` of the server that will get the restore is not known yet. So size the parts for the smallest
+    # `max_payload` that a restore accepts.
     parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)
     head = Head(list(range(sequence + 1, sequence + 1 + len(parts))), len(content))
     return [encode_head(head), *parts] if parts else [content]
 
 
 def _renumber(floor: Floor, spared: Sequence[int]) -> Floor:
-    """Return `floor` with the sequence numbers of the saved log.
+    """Return a copy of `floor` in which the cluster's sequence numbers are translated to the backup's.
 
-    `spared` has the old sequence numbers of the messages that are kept below the floor. In the saved log, these
-    messages are numbered from 1, and the floor follows them.
+    `spared` has the cluster's sequence numbers of the messages that are kept below the floor. The backup numbers these
+    messages from 1, and stores the floor next. For example, if `spared` is [7, 40], these messages become 1 and 2, and
+    the floor becomes 3.
     """
     fold = copy_fold(floor.fold)
     fold.sequence = len(spared) + 1
@@ -165,14 +180,17 @@ def _renumber(floor: Floor, spared: Sequence[int]) -> Floor:
 
 
 class SavedLog:
-    """Reads a partition's files. `length` is their number of messages. Raises LogError if damaged, and OSError."""
+    """Reads one partition's log from the files of a backup. `length` is the number of messages in the log.
+
+    The methods raise LogError if a file is damaged, and OSError if it cannot be read.
+    """
 
     def __init__(self, partition: str, files: Sequence[SavedFile]) -> None:
         table = files[-1].table
         self.files = files
         self.length = table.last
         self.origin = table.origin
-        """The cluster's log from which this one was saved, or None in a backup made by release 1.3 or earlier."""
+        """Identifies the cluster's log that was backed up. It is None in a backup made by release 1.3 or earlier."""
         self.floor = Floor(PartitionFold(partition))
         if table.floor:
             floor = decode_floor(self._read_joined(table.floor))
@@ -181,7 +199,7 @@ class SavedLog:
             self.floor = floor
 
     def locate(self, sequence: int) -> tuple[SavedFile, Batch]:
-        """Return the file and the batch that have a message."""
+        """Return the file and the batch that contain the message at `sequence`."""
         file = self.files[bisect_left(self.files, sequence, key=lambda it: it.after) - 1]
         batches = file.table.batches
         index = bisect_left(batches, sequence, key=lambda it: it.last)
@@ -204,7 +222,7 @@ class SavedLog:
             sequence = batch.last
 
     def _read_joined(self, sequence: int) -> bytes:
-        """Return the content of an index entry or a floor."""
+        """Return the bytes of the index entry or floor at `sequence`, reassembled from its parts if it is split."""
         data = self.read(sequence - 1, 1)[0].data
         if (head := decode_head(data)) is None:
             return data
@@ -214,7 +232,7 @@ class SavedLog:
         return join_parts([part.data for part in parts])
 
     def read_below_floor(self) -> Iterator[ReadRun]:
-        """Yield the records of the permanent streams that precede the floor."""
+        """Yield the records that remain below the retention floor because their streams are permanent."""
         messages = chain.from_iterable(self.read_batches(0))
         for placement in self.floor.fold.placements:
             attempt = next((it.parse().attempt for it in messages if it.sequence == placement.sequence), None)
@@ -223,7 +241,11 @@ class SavedLog:
             yield from place_records(attempt, placement.count, placement.position, placement.sequencing_time)
 
     def find_fold(self, accepts: Callable[[PartitionFold], bool] = lambda _: True) -> PartitionFold:
-        """Do what `NatsLogReader.find_fold` does."""
+        """Return the fold of the last index entry for which `accepts` is true, or the floor's fold if there is none.
+
+        This is a binary search, so `accepts` must be true up to some point in the log, and false after that point.
+        Raises HistoryRemovedError if the point is below the retention floor.
+        """
         if self.floor.fold.sequence and not accepts(self.floor.fold):
             raise self.floor.removed_error()
         is_rejected = cache(lambda entry: bool(entry) and not accepts(self._read_index_entry(entry)))
@@ -231,7 +253,7 @@ class SavedLog:
         return self._find_fold_at(bisect_left(sequences, True, key=lambda it: is_rejected(self._find_index_entry(it))))
 
     def _find_fold_at(self, sequence: int) -> PartitionFold:
-        """Return the state in the last index entry up to a sequence number, or that of the floor."""
+        """Return the fold of the last index entry at or before `sequence`, or the floor's fold if there is none."""
         entry = self._find_index_entry(sequence)
         return self._read_index_entry(entry) if entry else copy_fold(self.floor.fold)
 
@@ -250,11 +272,14 @@ class SavedLog:
         return fold
 
     def fold_to_end(self) -> PartitionFold:
-        """Return the state after the last message."""
+        """Return the partition's fold after the log's last message."""
         return self._fold_from(self.length, ignore_progress)
 
     def verify(self, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> PartitionFold:
-        """Check the messages after the floor, except in the leading files that are `trusted`. Return the final fold."""
+        """Check the messages above the retention floor for damage, and return the fold after the last message.
+
+        To save time, the check skips ahead to the first file that is not in `trusted`.
+        """
         return self._fold_from(next((it.after for it in self.files if it.path not in trusted), self.length), progress)
 
     def _fold_from(self, sequence: int, progress: Progress) -> PartitionFold:
@@ -277,22 +302,23 @@ class SavedLog:
 
 
 def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
-    """Return whether the `saved` fold of an index entry equals `fold`.
+    """Return whether `saved`, the fold stored in an index entry, equals `fold`, which was computed from the messages.
 
-    An index entry of release 1.2 still has the old placements that `fold` has dropped. Those placements are left out of
-    the comparison.
+    A fold has a list of placements, which say where the records of permanent streams are stored. `fold` drops its
+    oldest placements, but release 1.2 kept them all in its index entries. So the comparison ignores the placements that
+    `fold` has dropped.
     """
     placements = [it for it in saved.placements if it.position >= fold.placed_from]
     return replace(saved, placements=placements, placed_from=max(saved.placed_from, fold.placed_from)) == fold
 
 
 def open_saved_logs(directory: Path) -> dict[str, SavedLog]:
-    """Open the logs in a directory, by partition. Raises LogError or OSError."""
+    """Open each partition's log in a backup's directory, and return them by partition. Raises LogError or OSError."""
     return {partition: SavedLog(partition, files) for partition, files in list_saved_files(directory).items()}
 
 
 class SavedHistory(FoldedHistory):
-    """The `History` of the logs in a directory. It needs no server."""
+    """Reads the records of a backup through the `History` interface, directly from its files and without a server."""
 
     def __init__(self, directory: Path) -> None:
         self._logs = open_saved_logs(directory)

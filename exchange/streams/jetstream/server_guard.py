@@ -1,5 +1,8 @@
 """Keeps a node's own NATS server from holding up the other servers when it is stalled or slow.
 
+Each node's indexer runs a *guard*, which monitors the node's server. The guard can move the server's leaderships to
+other servers, and can suspend the server's process.
+
 `guard_policy.py` makes the decisions. This module does the I/O: it takes the measurements, performs the actions, and
 answers the guards of the other nodes. It touches the server's disk only from a thread, because that disk may be
 stalled.
@@ -36,10 +39,10 @@ from exchange.telemetry.status import DiskStall, SlowServer
 
 _PROGRAM = "nats-server"
 _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"
-"""The last tokens of the subjects on which the guards talk to each other.
+"""The topics of the messages between the nodes' `ServerGuard`s. A topic is the last token of a NATS subject.
 
-Each subject is built with `Subjects.owner`, with the token in place of the instance. Every NATS user may already
-publish on those subjects, so the guards need no permission of their own.
+These subjects share the prefix of the liveness probes (`Subjects.owner`). Every NATS user may already publish under
+that prefix, so the guards need no additional permission.
 """
 _SOUND, _UNSOUND = b"sound", b"unsound"
 _PROMPT_S, _TIMEOUT_S, _TRANSFER_TIMEOUT_S = 0.25, 1.0, 4.0
@@ -49,14 +52,15 @@ _SLOW_SERVER_TIMEOUT_S = 30.0
 It is long, because a server with a slow disk answers only after several syncs.
 """
 _CHECK_S = 0.25
-"""The interval at which the guard asks its policy whether a link test or a handover is due."""
+"""The interval at which the guard checks whether to test a network link, or to move leaderships off its server."""
 log = logger()
 
 
 class ServerGuard:
-    """Guards the server that `watcher` watches, and whose config file is `server_config`.
+    """Monitors this node's NATS server. If it is slow or stalled, moves its leaderships away or suspends its process.
 
-    `name_indexer` returns the name of the indexer on a server's node.
+    `watcher` gives the server's name and data directory. `server_config` is the path of the server's config file, which
+    identifies the server's process. `name_indexer` maps any server's name to the name of the indexer on the same node.
     """
 
     def __init__(
@@ -75,17 +79,17 @@ class ServerGuard:
         self._name_indexer = name_indexer
         address, process = connection.address, connection.process
         self._home = Viewpoint(address, process, address.servers[0])
-        """A connection that stays with the node's own server, even if the indexer's main connection fails over."""
+        """A separate connection to this node's own server. Unlike the main connection, it never fails over."""
         self._views = {url: Viewpoint(address, process, url) for url in choose_neighbours(address)}
         self._policy = GuardPolicy(self._server, str(watcher.directory), address.partitions, self._views)
 
     @property
     def stall(self) -> DiskStall | None:
-        """The current disk stall, or None. A stall lasts for as long as the server is suspended because of it."""
+        """The current disk stall, or None. It stays set while the server is suspended because of the stall."""
         return self._policy.stall
 
     def start(self) -> None:
-        """Guard the server until the connection is closed. If the server is suspended at that point, resume it."""
+        """Start the monitoring tasks. They run until the connection closes, and then resume the server if suspended."""
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
         connection.spawn(self._play_rounds())
@@ -102,7 +106,10 @@ class ServerGuard:
         return self._policy.list_slow_servers(time.monotonic())
 
     async def _step(self, observation: events.Observation) -> None:
-        """Perform the actions that follow from an observation, and those that follow from their results."""
+        """Pass an observation to the policy, and perform the actions that the policy returns.
+
+        If an action has a result, that result is passed to the policy in turn, as the next observation.
+        """
         for action in self._policy.step(observation, time.monotonic()):
             await self._perform(action)
 
@@ -147,8 +154,8 @@ class ServerGuard:
                 self._log_slowness(previous_slowness)
         finally:
             sync.cancel()
-            # Resume the server if it is suspended. This step never yields to the event loop, so a second cancellation
-            # cannot interrupt it.
+            # Tell the policy that the guard is stopping, so that a suspended server is resumed. This `await` never
+            # yields to the event loop, so a second cancellation cannot interrupt it.
             await self._step(events.Stopped())
 
     def _observe_round(self, sync_s: float | None) -> events.RoundEnded:
@@ -167,10 +174,10 @@ class ServerGuard:
             await self._step(due)
 
     async def _look_up_groups(self, view: Viewpoint) -> None:
-        """Ask a neighbouring server which servers store each log.
+        """Find out which servers store each log, by asking through the connection `view` to another node's server.
 
-        The guard normally learns this from the indexer's tailers. But if the node's link is slow from the start, the
-        tailers may never get an answer.
+        This is a fallback. The guard normally gets the same information from the indexer's own requests to the leaders.
+        But if this node's network is slow from the start, those requests may never be answered.
         """
         while unknown := self._policy.list_unknown_groups():
             await asyncio.sleep(ROUND_S)
@@ -217,7 +224,7 @@ class ServerGuard:
         return self._connection.subjects.owner(self._name_indexer(server), topic)
 
     async def _ask(self, connection: Connection, server: str, topic: str, timeout_s: float) -> bool:
-        """Ask the guard on another server's node about `topic`, and return whether it answers _SOUND in time."""
+        """Send a request on `topic` to the guard on the node of `server`. Return whether it replies _SOUND in time."""
         subject, own_url = self._name_subject(server, topic), self._home.url.encode()
         try:
             return await connection.request(subject, own_url, timeout_s) == _SOUND
@@ -248,7 +255,7 @@ class ServerGuard:
 
     def _send_bulletin(self, bulletin: events.Bulletin, servers: list[str]) -> None:
         for server in servers:
-            for view in self._views.values():  # send through both neighbours, because either may be slow
+            for view in self._views.values():  # send through both other servers, because either may be slow
                 view.connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
 
     def _subscribe_to_bulletins(self, connection: Connection) -> None:
@@ -281,7 +288,8 @@ class ServerGuard:
 def _time_sync_in(directory: Path) -> float:
     """Return the seconds that it takes to fsync one byte in `directory`.
 
-    Return 0 after an error, because a full or failed disk is not a stalled one.
+    Return 0 after an I/O error. The caller is looking for a disk that hangs, and a disk that reports an error does not
+    hang.
     """
     with suppress(OSError), tempfile.TemporaryFile(dir=directory) as file:
         os.write(file.fileno(), b"\0")

@@ -1,4 +1,7 @@
-"""Chooses the NATS server of a connection: the most preferred one that reaches the partitions' leaders.
+"""Chooses the NATS server to which a process connects.
+
+The config lists the servers in order of preference. A process takes the first one through which it can reach the
+partitions' leaders.
 
 A server that is cut off from the others still accepts connections and answers pings. So a process tests a server with a
 *survey*: it requests every log's info through that server, and notes which logs' leaders answer.
@@ -33,13 +36,14 @@ PING_INTERVAL_S = 0.5
 CLOSE_TIMEOUT_S = 1.0
 _BACKLOG_TIMEOUT_S = 60
 _HEAD_START_S = 0.25
-"""How long a server is tried alone, before the next one is tried as well."""
+"""The delay before the next server is tried in parallel, if the attempt on the previous server has not finished."""
 _SURVEY_TIMEOUT_S = 1.0
 _SURVEY_REQUEST = b"{" + b" " * 1500 + b"}"
-"""The first request of a survey. It is padded to fill a packet, so that it fails on a path that drops large packets.
+"""The payload of the first request in a survey, which tests whether the leaders can be reached through a server.
 
-The survey's other requests are queued behind it on the same connection, so they fail with it. They are not padded,
-because each request is forwarded to every server.
+It is padded to fill a network packet, so that the survey fails on a network path that drops large packets. Padding one
+request is enough, because the later requests wait behind it on the same TCP connection. Padding them all would be
+costly, because each request is forwarded to every server.
 """
 _CANCEL_RETRY_S = _DISCARD_TIMEOUT_S = 0.05
 log = logger()
@@ -52,12 +56,19 @@ class ServerLink:
     url: str
     client: Client = field(default_factory=Client)
     socket_error: OSError | None = None
-    """The socket error that made an attempt fail. nats-py reports it to a callback, and raises only NoServersError."""
+    """The socket error that made the attempt to connect fail, if any.
+
+    It is saved here because nats-py passes it only to a callback, and then raises a generic NoServersError.
+    """
     surveyed_at: float = float("-inf")
     _received: tuple[int, int] = (0, 0)
 
     def note_progress(self) -> None:
-        """Count any data received since the last call as a pong. The real pong may be queued behind that data."""
+        """Reset the count of unanswered pings if any data has arrived since the last call.
+
+        On a slow connection, the server's pong can be queued behind other data. nats-py would then drop a connection
+        that is still working.
+        """
         # Use private attributes of nats-py. It has no public way to see a partly received message, or to reset its
         # count of unanswered pings.
         before, self._received = self._received, (self.client.stats["in_msgs"], len(self.client._ps.buf))
@@ -65,9 +76,10 @@ class ServerLink:
             self.client._pings_outstanding = 0
 
     async def receive_backlog(self, *unless: asyncio.Future[bool]) -> None:
-        """Wait until everything that the server has sent so far has arrived, by pinging the server.
+        """Wait until everything that the server has sent so far has arrived.
 
-        Return early if the link is lost, or if any of the futures in `unless` is done.
+        This sends a ping and waits for the pong, which arrives after all earlier data. It returns early if the
+        connection is lost, or if any of the futures in `unless` is done.
         """
 
         async def ping() -> bool:
@@ -108,10 +120,13 @@ class ServerLink:
 
 
 class ServerChooser:
-    """Connects the NATS user `process`, whose reply subjects start with `inbox`.
+    """Chooses a NATS server, and connects to it.
 
-    A link is dropped if nothing has arrived from its server for `silence_s`. The chooser calls `on_closed` when any
-    link closes, and `on_denied` when a server denies permission for a subject.
+    `process` is the NATS user name with which to log in, and `inbox` is the prefix of its reply subjects. A connection
+    is dropped if nothing has arrived from its server for `silence_s`.
+
+    `on_closed` is called when any connection closes. `on_denied` is called when a server denies permission for a
+    subject.
     """
 
     def __init__(
@@ -124,7 +139,7 @@ class ServerChooser:
         on_denied: Callable[[StreamClientError], None],
     ) -> None:
         self.failures: dict[str, str] = {}
-        """The error of each server, by URL, from the last call of `connect` in which all servers failed."""
+        """The reason that each server could not be reached, by URL. `connect` sets it whenever all servers fail."""
         self._address = address
         self._process = process
         self._inbox = inbox
@@ -135,11 +150,13 @@ class ServerChooser:
         self._survey_ids = itertools.count()
 
     async def connect(self, lost: str | None) -> ServerLink:
-        """Connect to the first server that reaches a leader or, if none does, to the first that accepts.
+        """Connect to the first server through which a partition's leader can be reached.
 
-        `lost` is the server of the previous connection, if this is a reconnect. That server is tried last. A reconnect
-        also skips the surveys, because it must be quick: other processes take over the streams of a process that stays
-        disconnected for long.
+        If no server reaches a leader, use the first server that accepts the connection.
+
+        On a reconnect, `lost` is the URL of the previous server, which is tried last. A reconnect does not check for
+        leaders, because it must be quick: if this process stays disconnected for long, other processes take over its
+        streams.
 
         Raises ConnectionError if no server accepts, and StreamClientError if retrying cannot succeed.
         """
@@ -171,8 +188,8 @@ class ServerChooser:
     async def find_better(self, current: ServerLink) -> ServerLink | None:
         """Connect to a better server than `current`, or return None if there is none.
 
-        A server is better if it reaches more leaders. The first server in the address, which is the preferred one, is
-        also better if it reaches the same leaders.
+        A server is better if more partitions' leaders can be reached through it. A tie goes to the preferred server,
+        which is the first one in the configured list.
         """
         servers, reached = self._address.servers, await self._survey(current)
         is_complete = len(reached) == len(self._address.partitions)
@@ -186,14 +203,17 @@ class ServerChooser:
             offered = await self._survey(link)
             if link.url == servers[0] and offered:
                 return offered >= reached
-            # If this server seems to reach more leaders, survey both servers again to confirm it. A leader may simply
-            # have been elected between the first two surveys.
+            # Before switching to a server that reaches more leaders, check both servers a second time. The difference
+            # may only mean that a leader was elected after `current` was checked.
             return offered > reached and await self._survey(current) < await self._survey(link)
 
         return await _choose(links, is_better)
 
     async def _survey(self, link: ServerLink, enough: int | None = None) -> set[str]:
-        """Return the partitions whose leaders answer through a server. Stop waiting once `enough` of them have."""
+        """Send a request to each partition's leader through `link`, and return the partitions whose leaders answer.
+
+        If `enough` is given, stop waiting once that many leaders have answered.
+        """
         partitions, inbox = self._address.partitions, f"{self._inbox}.survey.{next(self._survey_ids)}"
         answers: dict[str, bool] = {}
         is_complete = asyncio.Event()
@@ -227,7 +247,7 @@ class ServerChooser:
         async def on_error(error: Exception) -> None:
             self._handle_error(link, error)
 
-        # Rebuilt for each connection, to pick up renewed certificates.
+        # Build a new TLS context for each connection, so that renewed certificates take effect.
         tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
         async with asyncio.timeout(self._silence_s):
             await client.connect(
@@ -276,12 +296,13 @@ class ServerChooser:
             # permits a reply only for a limited time, and only on the connection that received the request.
             log.warning("reply rejected by the server", reason=reason)
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
-            # Ignore a denied survey request. A survey asks about every partition in the local config. A command's
-            # config may list a partition that the servers' config lacks, and that the command does not need.
+            # The server has denied a request of `_survey`, which asks for the leader of every partition in the local
+            # config. Ignore that. A CLI command may run with a config that has an extra partition, for which the
+            # servers grant no permission. The command can still work if it does not use that partition.
             pass
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # The server has denied a request to sample a stream. That happens if it still has a config from before
-            # release 1.5. Only warn, because the process works without the sample.
+            # The server has denied a request for a stream's latest message (`sample_stream`). A server config from
+            # before release 1.5 lacks that permission. Only warn, because the process can work without the answer.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
@@ -291,7 +312,7 @@ class ServerChooser:
 def _is_login_refused(error: Exception) -> bool:
     """Return whether the server refused the user or the password.
 
-    An `-ERR` of the NATS protocol has no code. Matching its text is safe, because the protocol fixes that text.
+    NATS errors have no codes, so this matches the error's text. That is safe, because the protocol specifies the text.
     """
     return "authorization violation" in reason_of(error).lower()
 
@@ -306,9 +327,9 @@ def _shows_leader(reply: bytes) -> bool:
 async def _choose(
     links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], accepts_any: bool = False
 ) -> ServerLink | None:
-    """Return the first link to pass a test, and close all others.
+    """Return the first link for which `passes` returns True, and close all other links.
 
-    If none passes and `accepts_any` is set, return any link that has connected.
+    If no link passes and `accepts_any` is set, return any link that has connected.
     """
     try:
         chosen = await _find_first(links, passes)
@@ -324,9 +345,9 @@ async def _choose(
 async def _find_first(
     links: Iterable[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]]
 ) -> ServerLink | None:
-    """Return the first link to pass a test.
+    """Return the first link for which `passes` returns True, or None.
 
-    The tests are staggered. Each starts when the previous test has failed, or has run for _HEAD_START_S.
+    The calls of `passes` may overlap. Each starts when the previous call has failed, or has run for _HEAD_START_S.
     """
     untested = list(links)
     tests: dict[asyncio.Future[bool], ServerLink] = {}
@@ -346,7 +367,10 @@ async def _find_first(
 
 
 async def _cancel_all(tasks: Iterable[asyncio.Future[bool]]) -> None:
-    """Cancel tasks until they end, and ignore their errors. nats-py swallows a cancellation in several places."""
+    """Cancel tasks, wait for them to end, and ignore their errors.
+
+    The cancellation is repeated until each task has ended, because nats-py sometimes swallows a CancelledError.
+    """
     tasks = list(tasks)
     while running := [task for task in tasks if not task.done()]:
         for task in running:
@@ -362,12 +386,15 @@ def _ignore_error(task: asyncio.Future[Any]) -> None:
 
 
 async def _discard(links: Iterable[ServerLink]) -> None:
-    """Close links on which nothing needs to be sent, without waiting for their servers."""
+    """Close unused connections quickly. They have no output to flush, so a short timeout is enough."""
     await asyncio.gather(*(link.close(_DISCARD_TIMEOUT_S) for link in links if link.client._transport is not None))
 
 
 def collect_clients() -> None:
-    """Free discarded nats-py clients if this process has disabled the garbage collector. They have reference cycles."""
+    """Run the garbage collector once, if this process has disabled automatic collection.
+
+    nats-py clients have reference cycles, so the discarded ones would otherwise never be freed.
+    """
     # Collect only on the main thread. On another thread, the collector could finalize objects that belong to the main
     # thread's event loop.
     if not gc.isenabled() and threading.current_thread() is threading.main_thread():

@@ -1,8 +1,8 @@
 """Decides whether a node's own NATS server is much slower than the others (decision 268). Sans-I/O.
 
-Raft replaces a leader only if it is silent. A slow leader stays, and every order waits for it. Once per round, each
-node therefore compares its own server with the others on two measures: the round-trip time from another server, and the
-time that the disk takes to sync.
+Raft replaces a leader only if it is silent. A slow leader stays, and every order waits for it. Once per *round* of one
+second, each node therefore compares its own server with the others on two measures: the round-trip time from another
+server, and the time that the disk takes to sync.
 
 A server is **slow** if even its best recent time is far above what a majority of the servers achieve in their bad
 rounds. The best time is used because load makes only some rounds slow, whereas distance or a standing queue makes every
@@ -11,19 +11,20 @@ round does not clear a slow server. A slow server hands over its leaderships, an
 
 A handover is not enough if the server's link cannot carry even a follower's traffic. The leaders' heartbeats then wait
 in a growing queue, so the server calls an election, again and again. Such a link is **congested**, and
-`stall_policy.py` suspends the server as for a stalled disk. A link counts as congested only if the server's answers are
-overdue and a test transfer over the link also fails. A server that is merely starting or busy answers late too, but its
-link passes the test, so it is left to catch up. The test works while the server is suspended. It thus shows when the
-suspension can end, without a trial resume, which would cost an election.
+`stall_policy.py` suspends the server as for a stalled disk. A link counts as congested only if the server's answers
+time out and a bandwidth test of the link, called a *transfer*, also fails. A server that is merely starting or busy
+answers late too, but its link passes the test, so it is left to catch up. The test works while the server is suspended.
+It thus shows when the suspension can end, without a trial resume, which would cost an election.
 
 A leader has the most traffic. So it is the first server to look slow even if the narrow link is a follower's, or if all
 links are narrow. A handover would not help then, because the next leader would look just as slow. A node therefore
 blames its own link only while a link between two other nodes passes a stricter test.
 
-A link has two ends, so a node measures its server from two neighbours. If only one link is bad, the servers at both of
-its ends hand over their leaderships. Neither is suspended, because two followers do not need to reach each other.
+A link has two ends, so a node measures its server from two other servers, its *neighbours*. If only one link is bad,
+the servers at both of its ends hand over their leaderships. Neither is suspended, because two followers do not need to
+reach each other.
 
-Finally, the routes between the servers can be **jammed** although test transfers pass, for example by a rate limit on
+Finally, the routes between the servers can be **jammed** although bandwidth tests pass, for example by a rate limit on
 each TCP connection. The server then answers its own node promptly, but both neighbours late. It is suspended in this
 case too. Only a trial resume can show that the jam is over.
 """
@@ -35,39 +36,48 @@ from statistics import median_high
 
 _WINDOW_ROUNDS = 10
 _LATEST_ROUNDS = 3
-"""The number of consecutive good rounds after which a fault counts as over."""
+"""The number of consecutive good measurements, one per round of a second, after which a fault counts as over."""
 _OUTLIERS = 2
-"""The number of the other servers' worst rounds in the window that are ignored as outliers."""
+"""The number of highest values that are ignored as outliers among the other servers' recent times."""
 _MARGIN_S, _FACTOR = 0.02, 3
-"""The threshold for slowness. A server is slow if its time exceeds `_MARGIN_S + _FACTOR * the majority's time`."""
-_NOISE_S = 0.25
-"""The seconds of a server's median time that load alone may explain.
+"""The threshold above which a server's round-trip time or disk sync time counts as slow.
 
-If the median is still far too high after subtracting this, the server is slow even though it has had some good rounds.
+The threshold is `_MARGIN_S + _FACTOR * t`, where `t` is the time that a majority of the servers achieve. For example,
+if they take 10 ms, a server is slow above 50 ms.
+"""
+_NOISE_S = 0.25
+"""The maximum delay, in seconds, that ordinary load is assumed to add to a server's median time.
+
+This amount is subtracted from the median. If the remainder is still far above the other servers' time, the server
+counts as slow, even if a few of its measurements were fast.
 """
 _JAMMED_ROUNDS, _JAM_WINDOW_ROUNDS = 6, 15
-"""Routes count as jammed if they have looked jammed in _JAMMED_ROUNDS of the last _JAM_WINDOW_ROUNDS rounds.
+"""The threshold for a jam: its signs must appear in _JAMMED_ROUNDS of the last _JAM_WINDOW_ROUNDS rounds.
 
-A link that is cut completely also looks jammed at first, but for fewer than _JAMMED_ROUNDS rounds.
+In a jam, the connections between NATS servers are backed up, although the network passes its bandwidth tests. A
+complete network outage shows the same signs at first, but for fewer than _JAMMED_ROUNDS rounds.
 """
 _OVERDUE_ROUNDS = 3
-"""A link can count as congested only if its server was overdue in this many of the last _WINDOW_ROUNDS rounds."""
-_FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
-"""The consecutive failed test transfers that mark a link as congested, and the consecutive passes that clear it."""
-_CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
-"""How many test transfers in a row two other nodes must pass before this node is blamed for its slow round trips.
+"""The minimum number of rounds with a late answer from the server, before its network link can count as congested.
 
-When a fault of the whole network ends, the other nodes pass their transfers at once. But this node's server still looks
-slow for _LATEST_ROUNDS rounds, and would be blamed wrongly. There is at most one transfer per round, so this many
-transfers outlast that period.
+Only the last _WINDOW_ROUNDS rounds are counted.
+"""
+_FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
+"""The number of bandwidth tests in a row that a link must fail to count as congested, and must pass to recover."""
+_CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
+"""The number of bandwidth tests in a row that two other nodes must pass, to show that only this node is slow.
+
+The number is chosen for the moment when a fault of the whole network ends. The other nodes then pass their tests at
+once, but this node's server still counts as slow for _LATEST_ROUNDS more rounds. At most one test runs per round. So
+requiring one test more than that keeps this node from being blamed by mistake.
 """
 
 
 def find_majority_time(others_s: Collection[float]) -> float:
-    """Return the time within which the other servers alone make up a majority, or infinity if they are too few.
+    """Return how long it takes for a majority of the cluster to answer, without the help of this node's server.
 
-    For example, a majority of five servers is three. The result is then the third-fastest of the four times in
-    `others_s`.
+    `others_s` has the time of each other server. For example, a majority of five servers is three, so the result is the
+    third-fastest of the four other servers. The result is infinite if the others are too few for a majority.
     """
     majority = (len(others_s) + 1) // 2 + 1
     return sorted(others_s)[majority - 1] if majority <= len(others_s) else math.inf
@@ -78,9 +88,10 @@ def _is_far_above(own_s: float, majority_s: float) -> bool:
 
 
 class Comparison:
-    """Compares the node's own server with the majority, by their recent times for one operation, such as a sync.
+    """Decides whether this node's server is much slower than most servers at one operation, such as a disk sync.
 
-    Times are in seconds. A time is infinite if it is overdue or unknown.
+    It keeps the times of the last _WINDOW_ROUNDS rounds of measurement, in seconds. A time is infinite if the
+    measurement timed out or is missing.
     """
 
     def __init__(self) -> None:
@@ -89,26 +100,29 @@ class Comparison:
         self._majority = deque([math.inf] * _WINDOW_ROUNDS, _WINDOW_ROUNDS)
 
     def observe(self, own_s: float, others_s: Collection[float]) -> None:
-        """Record one round: the time of the node's own server, and that of each other server."""
+        """Record one measurement of this node's server and of each other server, and update `is_slow`."""
         self._own.append(own_s)
         self._majority.append(find_majority_time(others_s))
         if self.is_slow:
             self.is_slow = _is_far_above(min(self.own_s, self._worst_of_latest_s), self.majority_s)
         else:
-            # Find the part of the server's time that load cannot explain. It is the best recent time, or the median
-            # minus _NOISE_S if that is higher. For example, ten rounds of 60 ms give 60 ms. Two good rounds and then
-            # eight of 500 ms give 250 ms.
+            # Judge the server by a low estimate of its time, so that a burst of load does not make it count as slow.
+            # The estimate is its best recent time, or its median minus _NOISE_S if that is higher. For example, ten
+            # measurements of 60 ms give 60 ms. Two fast ones and then eight of 500 ms give 250 ms.
             certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
     @property
     def own_s(self) -> float:
-        """The median time of the node's own server."""
+        """The median of the recent times of this node's server."""
         return median_high(self._own)
 
     @property
     def majority_s(self) -> float:
-        """The time that a majority of the servers achieves without the node's own, as a median of the recent rounds."""
+        """The time within which the other servers typically make up a majority of the cluster.
+
+        It is the median of the recent results of `find_majority_time`.
+        """
         return median_high(self._majority)
 
     @property
@@ -117,9 +131,9 @@ class Comparison:
         return math.isfinite(self._worst_of_latest_s)
 
     def count_overdue(self) -> int:
-        """Count the recent rounds in which the node's own server was overdue, but a majority was in time.
+        """Count the recent measurements in which this node's server timed out, although a majority answered in time.
 
-        Return 0 once the server answers in time again.
+        Return 0 if the server has recovered, which means that its last _LATEST_ROUNDS answers were in time.
         """
         if self.is_in_time:
             return 0
@@ -128,7 +142,7 @@ class Comparison:
 
     @property
     def is_overdue(self) -> bool:
-        """Whether the node's own server was overdue in the latest round, and a majority was not."""
+        """Whether this node's server timed out in the latest measurement, although a majority answered in time."""
         return math.isinf(self._own[-1]) and math.isfinite(self._majority[-1])
 
     @property
@@ -137,15 +151,19 @@ class Comparison:
 
 
 class LinkPolicy:
-    """Judges a node's link to one neighbour, by the round trips from there and by test transfers."""
+    """Decides whether the network link between this node and one other node is slow or congested.
+
+    It uses two kinds of evidence: the round-trip times from the other node's server to each server, and bandwidth tests
+    over the link, which are called *transfers*.
+    """
 
     def __init__(self) -> None:
         self.round_trips = Comparison()
         self.is_congested = False
         self.has_failed = False
-        """Whether the latest transfer over this link has failed."""
+        """Whether the latest bandwidth test of this link has failed."""
         self._passed = self._failed_alone = self._others_passed = 0
-        """The numbers of consecutive test transfers with the same result:
+        """The current streaks of bandwidth test results. Each counts the consecutive tests in which:
 
         - `_passed`: this link passed.
         - `_failed_alone`: this link failed, while the link between two other nodes passed.
@@ -154,45 +172,46 @@ class LinkPolicy:
 
     @property
     def needs_transfers(self) -> bool:
-        """Whether the link is suspect, and so must be tested. A healthy link is spared the test traffic."""
+        """Whether the link shows signs of trouble, and so needs bandwidth tests. A healthy link is not tested."""
         return self.is_congested or self.awaits_confirmation or self.round_trips.count_overdue() > 0
 
     @property
     def awaits_confirmation(self) -> bool:
-        """Whether the round trips are slow, but the other nodes have not yet shown that their link is better."""
+        """Whether round trips are slow, but tests have not yet ruled out that the whole network is slow."""
         return self.round_trips.is_slow and not self.has_slow_round_trips
 
     @property
     def is_overdue_alone(self) -> bool:
-        """Whether the server is overdue, although the link between two other nodes has passed its test transfer."""
+        """Whether this node's server has just timed out, although two other nodes passed their last bandwidth test."""
         return self.round_trips.is_overdue and self._others_passed > 0
 
     @property
     def is_cleared(self) -> bool:
-        """Whether the latest transfers have shown that the link is not congested."""
+        """Whether the link has passed enough bandwidth tests in a row to show that it is not congested."""
         return self._passed >= _PASSED_TRANSFERS
 
     @property
     def has_slow_round_trips(self) -> bool:
-        """Whether the round trips are slow, and test transfers have confirmed that the other nodes' link is better."""
+        """Whether round trips are slow, and bandwidth tests between two other nodes show that the fault is local."""
         return self.round_trips.is_slow and self._others_passed >= _CONFIRMING_TRANSFERS
 
     @property
     def should_hand_over(self) -> bool:
-        """Whether the server should give up its leaderships.
+        """Whether this node's server should give up its leaderships, because this link is slow.
 
-        If the server is overdue, one failed transfer is enough. The handover is then urgent, because the link's queue
-        keeps growing for as long as the server leads.
+        Slow round trips must normally be confirmed by several bandwidth tests. But if the server's answers are timing
+        out, one failed test is enough. The handover is then urgent, because the backlog on the link keeps growing for
+        as long as the server leads.
         """
         return self.has_slow_round_trips or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 
     def observe_round_trips(self, own_s: float, others_s: Collection[float]) -> None:
-        """Record one round, as `Comparison.observe` does."""
+        """Record the round-trip times to this node's server and to each other server, and update `is_congested`."""
         self.round_trips.observe(own_s, others_s)
         self._judge()
 
     def observe_transfers(self, has_passed: bool, have_others_passed: bool) -> None:
-        """Record two simultaneous transfers: over this node's link, and between two other nodes."""
+        """Record the results of two simultaneous bandwidth tests: of this link, and of one between two other nodes."""
         self.has_failed = not has_passed
         self._passed = self._passed + 1 if has_passed else 0
         self._failed_alone = self._failed_alone + 1 if have_others_passed and not has_passed else 0
@@ -200,7 +219,7 @@ class LinkPolicy:
         self._judge()
 
     def forget_transfers(self) -> None:
-        """Forget this link's test results, so that it is tested afresh when it next becomes suspect."""
+        """Forget this link's bandwidth test results, so that stale results do not count at the next sign of trouble."""
         self.has_failed, self._passed = False, 0
 
     def _judge(self) -> None:
@@ -216,7 +235,11 @@ class LinkPolicy:
 
 
 class NetworkPolicy:
-    """Judges a node by its links. Call `observe_round` once per round, and test every link while `needs_transfers`."""
+    """Decides whether this node has a network fault, from the state of its links to the other nodes.
+
+    Call `observe_round` after each round of measurements. While `needs_transfers` is true, run bandwidth tests on every
+    link.
+    """
 
     def __init__(self, links: Collection[LinkPolicy]) -> None:
         self.is_congested = False
@@ -225,24 +248,24 @@ class NetworkPolicy:
 
     @property
     def needs_transfers(self) -> bool:
-        """Whether any link is suspect, and so must be tested."""
+        """Whether any link shows signs of trouble, so that the links need bandwidth tests."""
         return any(link.needs_transfers for link in self._links)
 
     @property
     def should_hand_over(self) -> bool:
-        """Whether the server should give up its leaderships, because of any of its links."""
+        """Whether this node's server should give up its leaderships, because one of its links is slow."""
         return any(link.should_hand_over for link in self._links)
 
     @property
     def is_jammed(self) -> bool:
-        """Whether the server's routes have recently been unable to carry their traffic."""
+        """Whether this node's server has recently had a backlog on its connections to the other NATS servers."""
         return sum(self._jammed) >= _JAMMED_ROUNDS
 
     def observe_round(self, is_only_delayed: bool) -> None:
-        """Update the verdicts at the end of a round.
+        """Update `is_jammed` and `is_congested` after a round of measurements.
 
-        `is_only_delayed` means that the server answers its own node promptly, and still answers a neighbour, however
-        late.
+        `is_only_delayed` says that the server is neither down nor cut off: it answers its own node promptly, and its
+        answers still reach another node, however late.
         """
         links = self._links
         self._jammed.append(is_only_delayed and all(link.is_overdue_alone for link in links))

@@ -24,31 +24,38 @@ from collections.abc import Collection, Iterable
 
 ROUND_S = 1.0
 _STALLED_ROUNDS = 4
-"""The rounds that one sync must take for the disk to count as stalled."""
+"""The number of one-second rounds for which an fsync must hang before the disk counts as stalled."""
 _SOUND_ROUNDS = 3
-"""The consecutive prompt syncs after which the disk counts as healthy."""
+"""The number of consecutive fsyncs that must each return within a round before the disk counts as healthy."""
 _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
-"""The first and the longest hold time: the consecutive prompt rounds after which a suspended server is resumed."""
-_LONGEST_LINK_HOLD_ROUNDS = 86_400
-"""The longest hold time after a network fault, which is one day.
+"""The initial and the maximum hold time, in one-second rounds.
 
-A network can pass every test and still be too slow for the server. Each resume then pauses trading until the server is
-suspended again, so resumes must become rare.
+The hold time is how long the disk must stay healthy before a suspended server is resumed. It doubles with each repeated
+suspension.
+"""
+_LONGEST_LINK_HOLD_ROUNDS = 86_400
+"""The maximum time, in rounds, that the network must stay healthy before a suspended server is resumed: one day.
+
+It is so long because a network can pass every test and still be too slow for the server. Each resume then pauses
+trading until the server is suspended again, so resumes must become rare.
 """
 _FORGET_ROUNDS = 600
-"""The consecutive prompt rounds after which the hold time is reset, so that the next stall counts as the first."""
+"""The minimum number of consecutive healthy rounds after which earlier suspensions are forgotten.
+
+The wait before a resume doubles with each suspension. This resets the wait to _FIRST_HOLD_ROUNDS.
+"""
 _NEEDED_ROUNDS = 10
-"""The rounds for which the other servers must lack a quorum before the suspended server is resumed to help them.
+"""The number of rounds without a quorum among the other servers, after which a suspended server is resumed early.
 
 This period is longer than an election takes, so that an election alone does not cause a resume.
 """
 
 
 def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iterable[str]) -> bool:
-    """Return whether every log keeps a quorum of `sound` servers without `server`.
+    """Return whether every log would still have a quorum of healthy servers if `server` were suspended.
 
-    `groups` has the servers of each log. An empty group means that the log's servers are not known, and makes the
-    result False.
+    `sound` names the healthy servers. `groups` has one item per log: the servers that store that log. An empty item
+    means that those servers are not known, and makes the result False.
     """
     others = set(sound) - {server}
     affected = [group for group in groups if server in group or not group]
@@ -56,11 +63,14 @@ def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iter
 
 
 class StallPolicy:
-    """Decides whether to suspend the server. Call `observe` in each round, and then `decide` if `needs_decision`."""
+    """Decides when to suspend this node's NATS server because of a disk or network fault, and when to resume it.
+
+    Call `observe` once per round, which is ROUND_S seconds. Then call `decide` if `needs_decision` is true.
+    """
 
     def __init__(self) -> None:
         self.is_stalled = False
-        """Whether the disk has stalled, and has not yet recovered for _SOUND_ROUNDS."""
+        """Whether the disk counts as stalled. It does until _SOUND_ROUNDS fsyncs in a row have returned in time."""
         self.suspends = False
         """Whether the server should be suspended now."""
         self.blames_link = False
@@ -85,7 +95,7 @@ class StallPolicy:
         return self._uncongested_rounds >= self._hold_rounds and self._prompt_rounds >= disk_hold_rounds
 
     def observe(self, has_synced: bool, is_congested: bool = False) -> None:
-        """Record whether the latest sync had returned by the end of a round, and whether the link is congested."""
+        """Record the result of one round: whether the test fsync has returned, and whether the network is congested."""
         self._prompt_syncs = self._prompt_syncs + 1 if has_synced and not self._waited_rounds else 0
         self._prompt_rounds = self._prompt_rounds + 1 if self._prompt_syncs and not is_congested else 0
         self._waited_rounds = 0 if has_synced else self._waited_rounds + 1
@@ -101,10 +111,13 @@ class StallPolicy:
             self._hold_rounds = 0
 
     def decide(self, has_quorum_without: bool | None) -> None:
-        """Update `suspends`, given whether the other servers form a quorum without this one.
+        """Decide whether to suspend or resume the server, and store the decision in `suspends`.
 
-        `has_quorum_without` is None if this node reaches no other server. A resume would then not help them, so the
-        round does not count towards _NEEDED_ROUNDS.
+        `has_quorum_without` says whether the other servers form a quorum without this one. If they lack a quorum for
+        _NEEDED_ROUNDS rounds, a suspended server is resumed to help them.
+
+        Pass None if this node reaches no other server. Its server could not help the others then, so the round is not
+        counted.
         """
         if has_quorum_without is not None:
             self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1

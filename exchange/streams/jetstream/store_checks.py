@@ -30,20 +30,20 @@ from exchange.telemetry.status import LogDamage, StoreStatus
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024
-"""The minimum number of bytes that one read counts against the scrubber's rate limit."""
+"""The minimum cost of one read, in bytes, for the rate limit of the background check for damage (`NatsScrubber`)."""
 _REST_S = 5.0
-"""The least time between the starts of two passes over one log."""
+"""The minimum time from the start of one full scan of a log to the start of the next."""
 _CYCLE_S, _PAUSE_S = 30.0, 12.0
-"""The length of a scrubbing cycle, and of the pause at its start. All indexers pause at the same time.
+"""The schedule of the background reads: they stop for the first _PAUSE_S seconds of every _CYCLE_S seconds.
 
-A server caches a file until it has not been read for 10 s. The pause lets that cache expire, so that the server reads
-the disk again.
+The reads are meant to test the disk, but a server keeps a file in its cache until the file has been unused for 10 s.
+The pause lets the cache expire. It follows the wall clock, so that all indexers pause together.
 """
 _REVIEW_S = 2.0
-"""The interval at which findings are checked again. A finding is reported only after a second check confirms it."""
+"""The interval at which missing messages are requested again. Damage is reported only if a second check confirms it."""
 _IDLE_S, _TIMEOUT_S = 0.5, 1.0
 RESUME_BYTES = 8 * 1024 * 1024
-"""The free disk space at which a server that has disabled JetStream is told to enable it again."""
+"""The free disk space that a server needs before it is told to re-enable JetStream, after its disk was full."""
 _POLL_S = 1.0
 _RELOAD_S = 5.0
 """The timeout of a request to reload a server's config, and the pause after that request."""
@@ -52,40 +52,49 @@ log = logger()
 
 @dataclass(slots=True)
 class _Finding:
-    """A message that a server lacked. A slow server can appear to lack one for a moment."""
+    """A message that a server failed to return, which may mean that the server's copy of the log is damaged.
+
+    It counts as damage only once a second check has confirmed it, because a slow server may just not have it yet.
+    """
 
     sequence: int
     is_confirmed: bool = False
 
 
 class _ScrubbedLog:
-    """The progress and the findings in one log. Methods raise ConnectionError if the cluster does not answer."""
+    """Scans one log repeatedly for messages that a server has lost, and remembers which ones are missing.
+
+    The methods raise ConnectionError if the cluster does not answer.
+    """
 
     def __init__(self, connection: Connection, tailer: LogTailer) -> None:
         self._connection = connection
         self._tailer = tailer
         self._checked = self._last = 0
-        """The last sequence number that the current pass has checked, and the one at which the pass ends."""
+        """The progress of the current scan: the last sequence number checked, and the one at which the scan ends."""
         self._next_pass_at: MonotonicSeconds = 0.0
         self._findings: dict[str | None, _Finding] = {}
-        """At most one finding per server, by server name. The key None is for a message that no server has."""
+        """One missing message for each server that lacks any, by server name. The key None means that all lack it."""
 
     def list_damage(self) -> list[LogDamage]:
         partition = self._tailer.log.partition
         return [LogDamage(partition, server, it.sequence) for server, it in self._findings.items() if it.is_confirmed]
 
     async def read_batch(self, now: MonotonicSeconds) -> int:
-        """Check the next batch, if one is due. Return the number of bytes to count against the rate limit."""
+        """Read the next batch of messages, if one is due, and check that none is missing.
+
+        Return the cost of the read in bytes, for the caller's rate limit.
+        """
         if self._tailer.is_paused or (self._checked >= self._last and now < self._next_pass_at):
             return 0
         reader = self._tailer.log
-        # The cached floor may be out of date. That is safe, because `_examine` fetches the floor again before it
-        # reports a missing message.
+        # Use the cached retention floor to tell which messages should exist. If it is out of date, a purged message
+        # looks lost. That causes no false alarm, because `_examine` fetches the current floor before it reports one.
         floor = reader.floor.fold
         if self._checked >= self._last:
             last = self._tailer.fold.sequence
-            # The first pass starts at a random message. Otherwise, an indexer that restarts often would never reach the
-            # end of a long log.
+            # Start the first scan after a restart at a random message, and later scans at the log's beginning.
+            # Otherwise, an indexer that restarts often would never reach the end of a long log.
             self._checked = 0 if self._last else random.randint(min(floor.sequence, last), last)
             self._last, self._next_pass_at = last, now + _REST_S
         first = _find_next_kept(floor, self._checked)
@@ -102,7 +111,7 @@ class _ScrubbedLog:
         return max(_LEAST_BYTES, sum(entry.size + STORED_OVERHEAD_BYTES for entry in entries))
 
     async def review(self) -> None:
-        """Confirm or drop each finding, and move the leader off a damaged server."""
+        """Check again whether each missing message is still missing. If the leader lacks one, move the leadership."""
         for sequence in {finding.sequence for finding in self._findings.values()}:
             await self._examine(sequence, is_review=True)
         info, damaged = self._tailer.info, {damage.server for damage in self.list_damage()}
@@ -114,12 +123,12 @@ class _ScrubbedLog:
             await hand_over_leadership(self._connection, self._tailer.log.partition, intact[0])
 
     async def _examine(self, sequence: int, *, is_review: bool) -> None:
-        """Ask every server for one message, and update the findings."""
+        """Ask every server for the message at `sequence`, and record which servers lack it."""
         reader = self._tailer.log
         copies = await reader.fetch_copies(sequence)
         holders = {server for server, entry in copies.items() if entry is not None}
-        # A message that retention has removed is not damage. Fetch the floor after the copies, because retention may
-        # have removed the message while the servers were being asked.
+        # Check whether retention has removed the message, in which case its absence is not damage. This check comes
+        # after the servers' answers, because retention may have removed the message while they were being asked.
         if _find_next_kept((await reader.fetch_floor()).fold, sequence - 1) != sequence:
             self._drop(self._findings, sequence)
             return
@@ -142,14 +151,18 @@ class _ScrubbedLog:
 
 
 class NatsScrubber:
-    """The scrubbing task of one indexer. It reads the unpaused logs in turn, at `bytes_per_s` on average."""
+    """Reads the logs in the background, to find messages that a server has lost or damaged.
+
+    Each indexer has one scrubber. It reads `bytes_per_s` on average, and skips the logs that its indexer currently
+    leaves to other indexers.
+    """
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], bytes_per_s: int) -> None:
         self._logs = [_ScrubbedLog(connection, tailer) for tailer in tailers.values()]
         self._bytes_per_s = bytes_per_s
 
     def list_damage(self) -> list[LogDamage]:
-        """Return the confirmed findings."""
+        """Return the missing messages that a second check has confirmed."""
         return [damage for scrubbed in self._logs for damage in scrubbed.list_damage()]
 
     async def read_forever(self) -> None:
@@ -163,7 +176,7 @@ class NatsScrubber:
             await asyncio.sleep(size / self._bytes_per_s * (1 - _PAUSE_S / _CYCLE_S) or _IDLE_S)
 
     async def review_forever(self) -> None:
-        """Keep the findings up to date until cancelled."""
+        """Check the missing messages again every _REVIEW_S, until cancelled."""
         while True:
             await asyncio.sleep(_REVIEW_S)
             for scrubbed in self._logs:
@@ -174,7 +187,8 @@ class NatsScrubber:
 def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     """Return the sequence number of the first message after `sequence` that retention keeps.
 
-    Below the floor, this considers only the messages of permanent streams, which the floor's placements list.
+    Retention keeps every message from the floor on. Below the floor, this function counts only the messages of the
+    permanent streams, such as reference data. `floor.placements` lists those messages.
     """
     if sequence + 1 >= floor.sequence:
         return sequence + 1
@@ -211,7 +225,7 @@ class _Usage(msgspec.Struct):
 
 
 class _Report(msgspec.Struct):
-    """The fields of a server's JSZ response that the engine uses."""
+    """The fields that are needed from a NATS server's JetStream monitoring report (JSZ)."""
 
     server: _Identity
     data: _Usage = msgspec.field(default_factory=_Usage)
@@ -222,7 +236,7 @@ async def _fetch_report(connection: Connection, server: str, timeout_s: float, *
     try:
         reply = await connection.request(connection.subjects.stores, request, timeout_s)
     except ConnectionError:
-        return None  # not reported here, because the checks of the partitions report a server that is down
+        return None  # log nothing, because the partitions' health checks already report a server that is down
     return msgspec.json.decode(reply, type=_Report)
 
 
@@ -244,7 +258,10 @@ async def list_led_logs(connection: Connection, server: str, timeout_s: float) -
 
 
 class StoreWatcher:
-    """Watches the server named `server`, whose store is `directory`. `status` is None until the disk has been read."""
+    """Monitors the free disk space of one NATS server, and re-enables JetStream there once a full disk has room again.
+
+    `directory` is where the server stores its data. `status` is None until the free space has been measured.
+    """
 
     def __init__(self, connection: Connection, server: str, directory: Path, least_bytes: int) -> None:
         self.status: StoreStatus | None = None

@@ -1,8 +1,10 @@
 """Reads one stream of a partition by stream position, without the messages of the other streams.
 
 Near the end of the log, the reader asks a server for batches that are filtered by the stream's subject. Further back, a
-filtered batch would make the server scan the log (see `log_reader.py`). There, the reader uses the index entries to
-find the parts of the log in which the stream grows, and reads only those parts.
+filtered batch would make the server scan much of the log (see `log_reader.py`). There, the reader first uses the index
+entries to find the parts of the log that have records of the stream, and reads only those parts.
+
+A *cursor* is a point from which a stream can be read: a sequence number in the log, and the stream's state there.
 """
 
 import copy
@@ -28,21 +30,25 @@ from exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16
-"""The greatest distance, in records, from a cached cursor to a wanted record. Beyond it, the index is searched.
+"""The maximum number of records to read and discard in order to continue from where an earlier read ended.
 
-_NEAR_RECORDS applies near the end of the log. _NEAR_OLD_RECORDS applies further back, where each record on the way may
-cost a search of its own.
+If the wanted record is further on, the reader searches the index for a closer starting point. _NEAR_RECORDS applies
+near the end of the log. _NEAR_OLD_RECORDS applies further back, and is lower because each record there may need a
+request of its own.
 """
 _MIN_MESSAGES = 32
-"""The minimum size of a batch, in messages. The wanted record may be many messages after the cursor."""
+"""The minimum number of messages to request in a batch.
+
+Even a read of one record needs a batch, because it may have to start many messages before that record.
+"""
 
 
 class _Span(NamedTuple):
-    """The part of a stream to read next: from the cursor `start` up to the stream position `wanted_end`.
+    """The part of a stream to read next: from the point `start` in the log, up to the stream position `wanted_end`.
 
-    `ahead` is a later cursor, by which the stream is known to have more records. A server that searches for the
-    stream's next message therefore finds one before `ahead`. `ahead` is None near the end of the log, where any search
-    is short.
+    `ahead` is a later point in the log. The stream is known to have records between `start` and `ahead`, so a server
+    that scans for the stream's next message need not scan past `ahead`. Near the end of the log every scan is short,
+    and `ahead` is None.
     """
 
     stream: str
@@ -61,9 +67,9 @@ class StreamReader:
     async def read(
         self, fold: PartitionFold, stream: str, first: StreamPosition, max_records: int | None
     ) -> list[bytes]:
-        """Return a batch of a stream's payloads, starting at `first`. Raises ConnectionError or LogError.
+        """Return a batch of a stream's payloads, from the stream position `first`. Raises ConnectionError or LogError.
 
-        `fold` must already include the record at `first`.
+        The record at `first` must exist, and `fold` must already have applied it.
         """
         if payloads := await read_excerpted(self._log, fold, stream, first):
             return payloads[:max_records]
@@ -75,13 +81,14 @@ class StreamReader:
             span = _Span(stream, StreamCursor(sequence, state), ahead, first + (max_records or BATCH_MESSAGES))
             entries = await self._fetch_retained(span, is_merging=is_merging)
             if entries is not None:
-                # Discard the appends that the fold knows to be fenced. If a damaged server has skipped the claim that
-                # fenced their writer, they would otherwise look valid.
+                # Discard the appends that came from a fenced writer, according to the partition's fold. The loop below
+                # normally rejects them itself, once it has applied the new owner's claim. But a damaged server may have
+                # left that claim out of the batch.
                 entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
-                # A message seems to be missing, and a damaged server may have skipped it. So read again, and this time
-                # merge the copies of all servers. It is no error if the message is still missing then: a leader
-                # election may have lost it, and the writer has then resent it later in the log.
+                # A message seems to be missing, perhaps because a damaged server has skipped it. So read again, and
+                # this time merge the answers of all servers. If the message is still missing then, carry on: it was
+                # lost in a leader election, and the writer's resend follows later in the log.
                 self._cursors.pop(stream, None)
                 entries, is_merging = None, True
             if entries is None:
@@ -90,8 +97,9 @@ class StreamReader:
             for entry in entries or ():
                 attempt = entry.attempt
                 if isinstance(attempt, Append) and state.end <= first < attempt.first + attempt.count:
-                    # Also cache a cursor just before the wanted record. The caller may use only part of the batch, and
-                    # its next read would then start before the cursor at the batch's end.
+                    # Cache the point just before the wanted record, as well as the batch's end (below). If the caller
+                    # uses only part of the batch, its next read starts inside the batch. A read can only move forwards
+                    # from a cached point, so the batch's end would not help it.
                     self._remember(stream, sequence, state)
                 sequence = entry.sequence
                 appended = 0 if attempt is None else state.apply(attempt)
@@ -117,10 +125,10 @@ class StreamReader:
     async def _approach(
         self, fold: PartitionFold, stream: str, cursor: StreamCursor, first: StreamPosition
     ) -> tuple[StreamCursor, StreamCursor | None]:
-        """Skip from `cursor` to the part of the log that has the record `first`.
+        """Use the index to skip from `cursor` to the part of the log that has the stream position `first`.
 
-        Return the cursor from which to read, and a later cursor that is past the record. The later cursor is None near
-        the end of the log.
+        Return two points in the log that enclose the record: where to start reading, and a point after the record. The
+        second is None if the first is near the end of the log.
         """
         while not self._is_near_end(fold, cursor):
             later = await self._log.find_next_fold(cursor.sequence + self._log.reach // 2)
@@ -135,10 +143,11 @@ class StreamReader:
     async def _fetch_retained(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
-        A read by subject does not show whether messages are missing, so the floor is checked after the read.
+        A read by subject silently skips removed messages. So after the read, this checks that retention has not passed
+        the read's starting point.
 
-        If no entry is found, return an empty list, so that the caller can retry with `is_merging`. If `is_merging` is
-        already set, all servers have been asked, so raise NothingFoundError.
+        If nothing is found, return an empty list. The caller then retries with `is_merging`, which asks all servers. If
+        that retry finds nothing either, raise NothingFoundError.
         """
         stream, sequence = span.stream, span.start.sequence
         try:
@@ -154,11 +163,13 @@ class StreamReader:
         return None if await self._is_below_floor(stream, sequence) else entries
 
     async def _fetch(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry]:
-        """Return the first entries of a span. Entries of other streams are returned with `attempt` set to None.
+        """Fetch the stream's next entries from `span.start`. Entries of other streams have `attempt` set to None.
 
-        Near the log's end, the server filters a batch by the stream's subject. Further back, such filtering is too
-        expensive. There, a stream with a large share of the messages is read in unfiltered batches, and a sparse stream
-        is read one message at a time.
+        There are three ways to fetch:
+
+        - Near the log's end, the server filters a batch by the stream's subject. Further back, that is too expensive.
+        - Further back, a stream that has a large share of the log's messages is read in unfiltered batches.
+        - Any other stream is read one message at a time.
 
         With `is_merging`, the other servers are asked for any message that a damaged server has skipped.
         """
@@ -171,14 +182,18 @@ class StreamReader:
         is_complete = sequence >= log.floor.fold.sequence  # retention leaves holes only below the floor
         if not is_merging and not (is_dense and is_complete):
             return await self._fetch_singly(span, ahead)
-        if is_complete:  # `fetch_next` notices a skipped message, and asks the other servers for it
+        if is_complete:  # no merge is needed: `fetch_next` itself asks the other servers for a skipped message
             entries = await log.fetch_next(sequence, min(ahead.sequence, sequence + count * MESSAGES_PER_REQUEST))
         else:
             entries = await log.fetch_merged(sequence + 1)
         return [it if it.attempt and it.attempt.stream == span.stream else replace(it, attempt=None) for it in entries]
 
     async def _fetch_singly(self, span: _Span, ahead: StreamCursor) -> list[NatsLogEntry]:
-        """Fetch the stream's messages one at a time. Stop before a server would have to search beyond `ahead`."""
+        """Fetch the stream's messages with one request each.
+
+        Stop after the last record that is known to lie before `ahead`. The stream's next message may be much further
+        on, and the server would have to scan the log all the way to it.
+        """
         sequence, state = span.start.sequence, copy.copy(span.start.state)
         entries, size, end = [], 0, min(span.wanted_end, ahead.state.end)
         while state.end < end and sequence < ahead.sequence and size < BATCH_BYTES:
@@ -196,9 +211,10 @@ class StreamReader:
         return True
 
     async def find_cursor(self, stream: str, first: StreamPosition, after: int = 0) -> StreamCursor:
-        """Search the index for a point shortly before a stream position. Raises HistoryRemovedError.
+        """Search the index for a point in the log from which to read the stream position `first`.
 
-        The search ignores the index entries up to the sequence number `after`.
+        Only the index entries after the sequence number `after` are searched. Raises HistoryRemovedError if retention
+        has removed the record.
         """
         # Search backwards from the stream's last message, not from the log's end. Most reads are for a stream's last
         # records, even if the stream has been idle for a long time.
@@ -223,7 +239,8 @@ class StreamReader:
 def _has_gap(state: StreamFold, entries: list[NatsLogEntry]) -> bool:
     """Return whether a message seems to be missing from `entries`.
 
-    The sign is an append that starts beyond the stream's end, or that has a fencing token which no claim has set.
+    An append is missing if a later append starts beyond the stream's end. A claim is missing if an append has a higher
+    fencing token than the last claim.
     """
     state = copy.copy(state)
     for attempt in (entry.attempt for entry in entries if entry.attempt is not None):

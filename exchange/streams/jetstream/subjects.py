@@ -1,7 +1,7 @@
 """The NATS subjects and JetStream stream names of a venue, and the permissions that a process has on them.
 
-The server checks write permissions per stream. It checks read permissions only per partition, because any reader may
-have to fold the whole partition.
+The server checks write permissions per stream. It checks read permissions only per partition, because even a reader of
+one stream sometimes has to read all of the partition's messages.
 """
 
 import re
@@ -27,7 +27,10 @@ def is_permanent_stream(stream: str) -> bool:
 
 
 def _name_group(stream: str) -> str:
-    """Return a stream's subject token, `permanent` or `data`. Retention purges all `data` subjects with one filter."""
+    """Return the token that comes before a stream's name in its subject: `permanent` or `data`.
+
+    The token lets retention purge all removable streams with a single subject filter on `data`.
+    """
     return "permanent" if is_permanent_stream(stream) else "data"
 
 
@@ -56,7 +59,7 @@ class Subjects:
         return f"ordinal_{escape_token(self.venue)}_{partition}"
 
     def log(self, partition: str, suffix: str = ">") -> str:
-        """Return a subject in a partition's log, by default the wildcard for all of them."""
+        """Return the subject with `suffix` in a partition's log. The default suffix is a wildcard for the whole log."""
         return f"{self.root}.log.{partition}.{suffix}"
 
     def live(self, partition: str) -> str:
@@ -64,7 +67,10 @@ class Subjects:
         return f"{self.root}.live.{partition}.>"
 
     def stream(self, partition: str, stream: str) -> str:
-        """Return the subject of a stream: `orders/ACME/ACME-1` has the suffix `data.orders.ACME.ACME-1`."""
+        """Return the subject under which a stream's messages are stored.
+
+        For example, the subject of `orders/ACME/ACME-1` ends in `data.orders.ACME.ACME-1`.
+        """
         return self.log(partition, _build_suffix(stream))
 
     def live_stream(self, partition: str, stream: str) -> str:
@@ -72,7 +78,7 @@ class Subjects:
         return f"{self.root}.live.{partition}.{_build_suffix(stream)}"
 
     def sample(self, partition: str, stream: str) -> str:
-        """Return the subject on which a server answers with the latest message of a stream."""
+        """Return the subject on which to request the latest message of a stream."""
         return f"{DIRECT_GET_API}.{self.log_name(partition)}.{self.stream(partition, stream)}"
 
     def index(self, partition: str) -> str:
@@ -80,7 +86,7 @@ class Subjects:
         return self.log(partition, "index")
 
     def floor(self, partition: str) -> str:
-        """Return the subject of a partition's floors, which say up to where retention removes the log."""
+        """Return the subject of a partition's floor messages. Each gives the point below which retention may purge."""
         return self.log(partition, "floor")
 
     def owner(self, process: str, instance: str) -> str:
@@ -97,11 +103,11 @@ class Subjects:
 
     @property
     def stores(self) -> str:
-        """The subject on which the venue's own servers report the state of their stores."""
+        """The subject on which to ask the venue's own NATS servers for their JetStream status, such as disk usage."""
         return f"{self.root}.servers.stores"
 
     def reload(self, server_id: str) -> str:
-        """Return the subject on which one of the venue's own servers reloads its config."""
+        """Return the subject on which to ask one of the venue's own NATS servers to reload its config."""
         return f"{self.root}.servers.reload.{server_id}"
 
     def inbox(self, process: str) -> str:
@@ -128,11 +134,12 @@ def subject_permissions(
     ledger_methods: Iterable[str] = (),
     serves_ledger: bool = False,
 ) -> SubjectPermissions:
-    """Return the permissions that `process` needs for its rows of `access`.
+    """Return the NATS permissions that `process` needs to read and write the streams that `access` grants it.
 
     The keyword arguments grant further permissions:
 
-    - `indexes`: to create, index and purge these partitions' logs, move their leaders, and resume a server's store.
+    - `indexes`: to act as an indexer. An indexer creates, indexes and purges the logs of its partitions, and moves
+      their leaders. It also re-enables JetStream on a server whose disk was full.
     - `reads_status`: to request the status of any node's processes.
     - `serves_status`: to answer status requests.
     - `ledger_methods`: to send requests with these HTTP methods to any ledger service.
@@ -140,8 +147,9 @@ def subject_permissions(
     """
     subjects = Subjects(venue)
     status = subjects.status("*")
-    # Let a process publish to its own inbox. A traced request names that inbox as the destination of its trace events,
-    # and a server accepts only a destination on which the requester may publish.
+    # Let a process publish to its own inbox, which NATS message tracing requires. To learn which server has answered a
+    # request, the process has the request's trace sent to its inbox. A server allows that only if the process itself
+    # may publish there.
     publish = {f"{subjects.root}.owner.>", f"{subjects.inbox(process)}.>"}
     subscribe = {f"{subjects.inbox(process)}.>", subjects.owner(process, "*")}
     for row in access:
@@ -169,8 +177,8 @@ def subject_permissions(
 def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> SubjectPermissions:
     """Return the permissions that `ordinal restore` and `ordinal move` need to create and fill the logs.
 
-    A move also needs to read and to delete the new logs. It deletes them if retention removes records from the old log
-    before the move has copied those records.
+    A move must also be able to read and delete the new logs. If retention removes records from the old log before they
+    have been copied, the new logs cannot be completed, and the move deletes them.
     """
     subjects = Subjects(venue)
     publish = {"$JS.API.INFO", f"{subjects.inbox(user)}.>"}

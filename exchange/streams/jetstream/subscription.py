@@ -1,4 +1,8 @@
-"""Delivers a partition's records to one subscriber: first a backlog from the log, then the tailer's new records."""
+"""Delivers a partition's records to one subscriber.
+
+A subscription first reads its *backlog* from the log: the records that were already stored when it began. After that,
+it passes on each new record that the partition's tailer receives.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -19,15 +23,20 @@ from exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
 from exchange.streams.jetstream.filtered_tailer import FilteredTailer
 
 _PENDING_BYTES = 4 * 1024 * 1024
-"""The size limit of the messages that are queued for delivery. Each message also counts ENTRY_BYTES of overhead.
+"""The maximum size of the queue of new messages that wait for delivery to a subscriber.
 
-A full queue is delivered without waiting for the end of the delivery interval. If the backlog is still being read, the
-queue is discarded instead, and its messages are read from the log as part of the backlog.
+Each message counts as its own size plus ENTRY_BYTES. What happens to a full queue depends on the subscriber:
+
+- If it has caught up, the queue is delivered at once, without waiting for the end of the delivery interval.
+- If it is still reading older records from the log, the queue is discarded. Those messages are read from the log too.
 """
 
 
 class JetStreamSubscription:
-    """The JetStream engine's `Subscription`. The arguments are those of `StreamClient.subscribe`."""
+    """Delivers a partition's records to one subscriber: first the stored records, and then new ones as they arrive.
+
+    It implements `Subscription` for JetStream. `StreamClient.subscribe` describes the arguments.
+    """
 
     def __init__(
         self,
@@ -42,7 +51,7 @@ class JetStreamSubscription:
         self.end = End(first or 0)
         self.is_confirmed = False
         self.followed = () if streams is None or detail is Detail.LEVEL else streams
-        """The streams that the tailer must follow for this subscription. It is empty if the whole log is needed."""
+        """The streams whose new messages this subscription needs, or an empty tuple if it needs the whole log."""
         self._detail = detail
         self._tailer = tailer
         self._handler = handler
@@ -51,24 +60,31 @@ class JetStreamSubscription:
         self._wants = wants
         self._interval_ms = interval_ms
         self._interval_end_s = 0.0
-        """The event loop's time at which the delivery interval ends, so that the next batch may be delivered."""
+        """The earliest time, on the event loop's clock, at which the next batch may be delivered."""
         self._has_backlog = True
         self._pending: list[ReadRun] = []
         self._pending_bytes = 0
         self._pending_from = 0, End(0)
-        """The point at which the backlog ends and `_pending` begins, as (sequence number, partition end)."""
+        """The point in the log at which the queue `_pending` starts, as (sequence number, partition end).
+
+        Earlier records are not in the queue, and must be read from the log.
+        """
         self._is_due = asyncio.Event()
 
     def needs_positions(self, stream: str) -> bool:
-        """Return whether this subscription needs partition positions for a stream's new records.
+        """Return whether this subscription needs the partition positions of a stream's new records.
 
-        While the backlog is being read, even a subscriber that wants only payloads needs positions. The boundary
-        between the backlog and the new records is a partition position.
+        A subscriber that asked only for payloads normally does not. But while it is still reading older records from
+        the log, positions are needed to tell where those records end and the new ones begin.
         """
         return (self._has_backlog or self._detail is not Detail.PAYLOADS) and stream in self.followed
 
     async def run(self) -> None:
-        """Deliver the backlog and, if there is a delivery interval, each later batch."""
+        """Start the subscription, and deliver the records that are already in the log.
+
+        With a delivery interval, keep running, and deliver the new records once per interval. Without one, return:
+        `on_batch_end` then delivers the new records directly.
+        """
         if self.followed:
             await retry_until_connected(partial(self._tailer.start_following, self.followed))
         else:
@@ -107,20 +123,26 @@ class JetStreamSubscription:
 
     async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
         while streams and self.end < self._pending_from[1]:
-            self._discard_pending()  # the `StartupReader` reads up to the fold's end, so it gets these records too
+            # Drop the queued new records. They are not lost: the reader below reads up to the partition's current end,
+            # so it delivers them too.
+            self._discard_pending()
             reader = StartupReader(self._tailer.known.fold, streams, Position(self.end))
             while not reader.is_done:
                 runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))
                 self._deliver(runs, End(reader.position))
 
     def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
-        """Queue the records of a message of `size` bytes that the tailer has applied."""
+        """Queue the records of a new message for delivery. `size` is the size of the message in bytes."""
         if self.is_confirmed and (self._streams is None or runs[0].stream in self._streams):
             self._pending += runs
             self._pending_bytes += size + ENTRY_BYTES
 
     def on_batch_end(self) -> None:
-        """Deliver the queued records, unless they must wait for the backlog or the delivery interval."""
+        """Deliver the queued records, now that the tailer has applied a batch of messages.
+
+        The records stay queued while older records are still being read from the log, or until the delivery interval
+        ends.
+        """
         is_full = self._pending_bytes > _PENDING_BYTES
         if self._has_backlog:
             if is_full:

@@ -1,8 +1,11 @@
 """Assigns partitions to indexers, and merges the summaries that indexers send each other (decision 270). Sans-I/O.
 
-A partition's assigned indexers always read it. In each round, twice a second, they send a summary of it to the other
-indexers. An indexer that has no recent summary of a partition reads that partition itself. So a lost summary or a lost
-node can only cause extra reading, and never leaves a partition unread.
+Every indexer reports the status of every partition, but reading them all would be wasteful. So each partition is
+assigned to three indexers, which always read it. Twice a second, they send a *summary* of the partition to the other
+indexers. That half second is a *round*.
+
+An indexer that has no recent summary of a partition reads that partition itself. So a lost summary or a lost node can
+only cause extra reading, and never leaves a partition unread.
 """
 
 from collections import Counter, deque
@@ -14,27 +17,30 @@ import msgspec
 from exchange.telemetry.status import PartitionStatus
 
 ASSIGNED_INDEXERS = 3
-"""The number of indexers to which each partition is assigned.
+"""The number of indexers that always read each partition. The other indexers rely on summaries from these.
 
-With three, the loss of one or two nodes adds no work elsewhere, and a cluster of three nodes needs no summaries.
+With three, a partition still has a reader after the loss of two nodes. And in a cluster of three nodes, every indexer
+reads every partition, so no summaries are needed.
 """
 ROUND_S = 0.5
 RECENT_ROUNDS = 6
-"""The age, in rounds, up to which a summary counts as recent.
+"""The maximum age of another indexer's summary, in rounds of ROUND_S. Beyond it, an indexer reads the log itself.
 
-Even without a fault, a summary can be two rounds old: one round passes at its sender, and one at its receiver.
+The limit must be well above two rounds. Even without a fault, a summary can wait for one round at its sender, and for
+another at its receiver.
 """
 
 Counts = dict[str, dict[str, int]]
-"""Record counts, first by stream or group of streams, and then by replica tag."""
+"""Numbers of records, as `counts[stream][replica tag]`. The first key can also name a group of streams."""
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """What an indexer has found in a partition, up to the message `sequence`.
+    """One indexer's report on a partition, which it has read up to the sequence number `sequence`.
 
-    `appended` and `absorbed` count records. `series` is a random ID that changes whenever those counts have missed
-    records, as after a restart. So counts can be compared only within one series. `differences` has the first position
-    at which replicas differed, by stream.
+    - `appended` and `absorbed` count the records that were appended, and those that were discarded as duplicates.
+    - `series` is a random ID for one uninterrupted period of counting. It changes when the indexer has missed records,
+      as after a restart. Counts can be compared only between summaries with the same `series`.
+    - `differences` has the first position at which the output of two replicas differed, by stream.
     """
 
     indexer: str
@@ -47,7 +53,10 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 def assign_indexers(partitions: Iterable[str], indexers: Iterable[str]) -> dict[str, set[str]]:
-    """Return the indexers that always read each partition. Sorting spreads the partitions of each kind evenly."""
+    """Assign each partition to ASSIGNED_INDEXERS indexers, round robin, and return the indexers by partition.
+
+    The partitions are taken in order of name. That spreads each kind of partition, such as `sym-N`, evenly.
+    """
     names = sorted(indexers)
     return {
         partition: {names[(number + offset) % len(names)] for offset in range(ASSIGNED_INDEXERS)}
@@ -56,7 +65,11 @@ def assign_indexers(partitions: Iterable[str], indexers: Iterable[str]) -> dict[
 
 
 class _SeriesStart(NamedTuple):
-    """A baseline: an indexer's counts in its first summary of a series, and the merged total at that moment."""
+    """The baseline from which the growth of one indexer's record counts is measured.
+
+    `counts` are the counts in the indexer's first summary with the ID `series`. `total` is the merged total of all
+    indexers at that moment.
+    """
 
     series: str
     counts: Counter[tuple[str, str]]
@@ -73,7 +86,7 @@ class _MergedCounts:
     def __init__(self, initial: Counts) -> None:
         self._total = _flatten(initial)
         self._starts: dict[str, _SeriesStart] = {}
-        """The baseline of each indexer, by name."""
+        """The first counts that each indexer reported, by indexer name. Later growth is measured from these."""
 
     def follow(self, summary: Summary, counts: Counts) -> None:
         latest, start = _flatten(counts), self._starts.get(summary.indexer)
@@ -94,29 +107,38 @@ def _flatten(counts: Counts) -> Counter[tuple[str, str]]:
 
 
 class SummaryMerger:
-    """Merges the summaries of one partition, starting with the indexer's `own`. No merged figure ever decreases."""
+    """Combines the summaries that several indexers send about one partition. The combined counts never decrease.
+
+    `own` is this indexer's own summary, which gives the initial values.
+    """
 
     def __init__(self, own: Summary) -> None:
         self._own_name = own.indexer
         self._latest = own
         self._appended, self._absorbed = _MergedCounts(own.appended), _MergedCounts(own.absorbed)
         self._differences: dict[str, dict[str, int]] = {}
-        """The replica differences that each indexer last reported. They are kept even if that indexer goes silent."""
+        """The mismatches between replicas that each indexer last reported. They are kept if it stops reporting."""
         self._log_ends = deque([own.sequence], maxlen=RECENT_ROUNDS)
         self._received = deque([-1], maxlen=RECENT_ROUNDS)
-        """For each recent round: the highest `sequence` of the summaries from other indexers, or -1 if none arrived."""
+        """How far the other indexers had read, for each of the last RECENT_ROUNDS rounds.
+
+        Each value is the highest `sequence` in the summaries that arrived in that round, or -1 if none arrived.
+        """
         self.add(own)
 
     @property
     def is_read_elsewhere(self) -> bool:
-        """Whether another indexer keeps up with the log.
+        """Whether another indexer is keeping up with the log, so that this indexer need not read the log itself.
 
-        It does if one of its recent summaries has reached the point at which the log ended RECENT_ROUNDS rounds ago.
+        The other indexer may lag by up to RECENT_ROUNDS rounds: its summary must reach the end that the log had then.
         """
         return max(self._received) >= self._log_ends[0]
 
     def start_round(self, log_end: int | None) -> None:
-        """Start the next round. `log_end` is the log's last sequence number, or None while the log has no leader."""
+        """Start the next round of summaries. Call this every ROUND_S.
+
+        `log_end` is the log's last sequence number, or None while the log has no leader.
+        """
         self._log_ends.append(self._log_ends[-1] if log_end is None else log_end)
         self._received.append(-1)
 
@@ -131,7 +153,11 @@ class SummaryMerger:
             self._absorbed.follow(summary, summary.absorbed)
 
     def summarize(self) -> Summary:
-        """Return the most advanced summary, with the merged counts and the differences that any indexer reports."""
+        """Return one combined summary of the partition.
+
+        It is based on the summary that reaches furthest into the log. Its record counts are the merged totals, and it
+        has the replica differences from all indexers.
+        """
         differences: dict[str, int] = {}
         for reported in self._differences.values():
             for stream, position in reported.items():

@@ -30,10 +30,12 @@ from exchange.streams.jetstream.log_reader import NatsLogReader
 
 
 class LogTailer:
-    """Keeps the fold of a whole log up to date. It also serves as the `CatchUpPolicy` of its own catch-up.
+    """Reads every new message of a partition's log, and applies it to the partition's fold.
 
-    If the tailer has not heard from the leader for `poll_s`, it probes the leader at the connection's next periodic
-    check.
+    If the tailer has heard nothing from the leader for `poll_s`, it asks the leader for the log's end, and fetches any
+    messages that it lacks. The connection's periodic timer triggers that request, so it can come a little later.
+
+    `CatchUp` does the fetching. It calls back `search_index_if_due` and `apply_early` to decide what to fetch.
     """
 
     needs_every_message = True
@@ -54,12 +56,12 @@ class LogTailer:
 
     @property
     def info(self) -> LogInfo | None:
-        """The leader's answer to the last probe, or None if it did not answer."""
+        """The log's state as the leader reported it when last asked, or None if the leader did not answer."""
         return self.probe.info
 
     @property
     def is_open(self) -> bool:
-        """Whether the initial catch-up is complete, so that the fold is valid. It stays true while paused."""
+        """Whether the tailer has caught up with the log once, so that `fold` is valid. A pause does not reset this."""
         return self.catch_up.state is not TailerState.OPENING
 
     @property
@@ -82,7 +84,10 @@ class LogTailer:
     # --- live messages
 
     def subscribe(self) -> None:
-        """Receive every live message from now on, and probe the leader to catch up with the earlier messages."""
+        """Subscribe to the messages that the leader republishes as it commits them.
+
+        Also ask the leader for the log's end, so that the messages from before the subscription are fetched.
+        """
         self._connection.subscribe(self._connection.subjects.live(self.log.partition), self._on_live_message)
         self.probe.start()
 
@@ -96,22 +101,27 @@ class LogTailer:
                 known.apply(entry)
                 return
             if entry.sequence <= known.fold.sequence:
-                # The fold already has this sequence number. Usually a catch-up has fetched the message first. But the
-                # log may also have been replaced by an older copy, so verify the log.
+                # The fold has already applied a message with this sequence number. Usually that is harmless: the tailer
+                # fetched the message before this copy arrived. But the log may also have been replaced by an older
+                # copy, which is reusing sequence numbers. So have the catch-up check for that.
                 catch_up.doubt_log()
             catch_up.keep_early(LiveMessage(entry))
         except Exception as error:
-            # Fail the connection, because nats-py would only log an exception from a handler.
+            # Fail the connection, so that the error is not lost. If it were raised, nats-py would only log it.
             self._connection.fail(error)
 
-    # --- the policy of a catch-up
+    # --- the `CatchUpPolicy` methods, which `CatchUp` calls while it fetches missing messages
 
     async def search_index_if_due(self, *, is_forced: bool) -> bool:
-        """Never skip, because the listener must get every message."""
+        """Return False, because this tailer never skips ahead to an index entry. Its listener needs every message."""
         return False
 
     def apply_early(self) -> int:
-        """Apply the queued live messages that continue the fold. Return the sequence number to fetch up to."""
+        """Apply the messages that arrived out of order and were queued, as far as the gap before them has been filled.
+
+        Return the last sequence number that must still be fetched. That is the end of the next gap or, if the queue is
+        empty, the last message known to exist.
+        """
         early = self.catch_up.early
         while early and early[0].entry.sequence <= self.fold.sequence + 1:
             self.known.apply(self.catch_up.take_early().entry)
@@ -121,23 +131,26 @@ class LogTailer:
 
     @property
     def is_paused(self) -> bool:
-        """Whether the tailer has stopped fetching messages and only probes the leader. Its fold is then out of date."""
+        """Whether the tailer has stopped fetching messages, so that its fold is out of date. It still polls `info`."""
         return self.catch_up.state is TailerState.PAUSED
 
     def pause(self) -> None:
-        """Stop fetching messages. The tailer must be open, and must not have subscribed."""
+        """Stop fetching messages. Call this only if `is_open` is true, and `subscribe` has never been called."""
         self.catch_up.state = TailerState.PAUSED
 
     async def resume(self) -> None:
-        """Continue from the log's end. The tailer stays paused if this raises ConnectionError or LogError."""
+        """End a pause, and read on from the log's current end.
+
+        Raises ConnectionError or LogError, in which case the tailer stays paused.
+        """
         # Skip the messages that were stored during the pause, because retention may have removed some of them.
         await self.skip_to_end()
         self.catch_up.state = TailerState.OPEN
 
     async def skip_to_end(self) -> None:
-        """Bring a paused tailer's fold up to date from the last index entry, without calling the listener.
+        """Bring a paused tailer's fold up to date, without passing the skipped messages to the listener.
 
-        Raises ConnectionError or LogError.
+        This loads the last index entry, and applies only the messages after it. Raises ConnectionError or LogError.
         """
         info = await self.log.fetch_info()
         with suppress(HistoryRemovedError):

@@ -22,43 +22,53 @@ from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.store_checks import is_server_storing
 
 _OVERDUE_S = 1.0
-"""How long a measurement waits for the other servers after the first one has answered. Later answers are *overdue*.
+"""The timeout for the other servers' answers in a round-trip measurement, counted from the first server's answer.
 
-For comparison, the servers drop a route between them when it is about 3 s behind.
+An answer that misses this timeout is *overdue*. For comparison, NATS servers drop the connection between them when it
+is about 3 s behind.
 """
 _TIMEOUT_S = 5.0
 _SILENCE_S = 10
-"""The time without any data after which the connection is dropped.
+"""The time without any incoming data after which a measuring connection is dropped.
 
 It is long, because TCP can take seconds to retransmit on a congested link. A new connection would do no better.
 """
 _TRANSFER_KIB = (8, 16, 32, 64, 128, 256)
-"""The message sizes of a test transfer. They increase, so that a slow link fails before a long queue builds up."""
-_TRANSFER_TICKS, _TICK_S = 10, 0.05
-"""The timeout for the echo of each test message: a number of short waits, and the seconds of each wait.
+"""The sizes of the messages that a bandwidth test sends, in order.
 
-With one long timeout, a pause of this process could use it all up, and the link would be blamed. A pause uses up only
-one of the short waits.
+The test stops at the first message that comes back late. Starting small keeps it from flooding a slow link.
+"""
+_TRANSFER_TICKS, _TICK_S = 10, 0.05
+"""The timeout for each message of a bandwidth test to come back: _TRANSFER_TICKS waits of _TICK_S seconds each.
+
+The timeout is split in case this process is paused, for example by the OS. A pause could use up a single long timeout,
+and the network would be blamed. With many short waits, a pause uses up only one.
 """
 
 
 def choose_neighbours(address: JetStreamAddress) -> list[str]:
-    """Return the two servers that follow the node's own server, in a ring sorted by URL.
+    """Return the URLs of the two other servers from which this node measures its own server.
 
-    The node's own server is the first in `address`. With fewer than two other servers, return an empty list, because a
-    single neighbour cannot show which end of a link is at fault.
+    The node's own server is the first in `address`. The result is the next two servers in order of URL, wrapping around
+    at the end.
+
+    With fewer than two other servers, return an empty list. Measurements from a single other server could not show
+    which of the two nodes is at fault.
     """
     own, *others = address.servers
     return sorted(others, key=lambda url: (url < own, url))[:2] if len(others) >= 2 else []
 
 
 class Viewpoint:
-    """Connects to the server at `url` as the NATS user `process`, and takes measurements through that server."""
+    """A dedicated connection to the NATS server at `url`, for measuring round-trip times and bandwidth from there.
+
+    It never fails over to another server. `process` is the NATS user name with which to log in.
+    """
 
     def __init__(self, address: JetStreamAddress, process: str, url: str) -> None:
         self.url = url
         self.heard_at: dict[str, MonotonicSeconds] = {}
-        """The time of each server's last answer, even if that answer was overdue."""
+        """The time at which each server last answered a round-trip measurement, even if the answer was late."""
         self._address = replace(address, servers=(url,))
         self.connection = Connection(self._address, process, _SILENCE_S)
         self._transfer = asyncio.Lock()
@@ -66,9 +76,9 @@ class Viewpoint:
         self._has_echo = asyncio.Event()
 
     async def stay_connected(self, subscribe: Callable[[Connection], None]) -> None:
-        """Keep `connection` open until cancelled.
+        """Keep `connection` open until cancelled. `subscribe` is called for each new connection.
 
-        Retry even after a server has rejected this user, because the server may not have reloaded its config yet.
+        Retry even if the server rejects the login, because the server may not have reloaded its config yet.
         """
         while True:
             self.connection.subscribe(self._echo_subject, self._on_echo)
@@ -84,8 +94,11 @@ class Viewpoint:
     async def measure_round_trips(self, servers: Collection[str]) -> dict[str, float]:
         """Return the round-trip time in seconds from the connected server to each of `servers`.
 
-        The time is infinite for a server that is overdue, or that has disabled JetStream. The connected server answers
-        first, and all times are counted from its answer. This excludes the delay of this connection itself.
+        A request is sent to all servers at once, through the connected server, whose own answer arrives first. All
+        times are counted from that first answer, which excludes the delay between this process and the connected
+        server.
+
+        The time is infinite for a server that does not answer within _OVERDUE_S, or that has disabled JetStream.
         """
         times = dict.fromkeys(servers, math.inf)
 
@@ -101,11 +114,14 @@ class Viewpoint:
 
     @property
     def is_transferring(self) -> bool:
-        """Whether a test transfer is running, so that another would have to wait."""
+        """Whether a bandwidth test is running on this connection, so that another test would have to wait."""
         return self._transfer.locked()
 
     async def try_transfer(self, *, is_strict: bool = False) -> bool:
-        """Run a test transfer. Return whether the link has about 8 Mbit/s to spare each way, or 16 if `is_strict`."""
+        """Test the bandwidth to the server, by sending messages that the server delivers back to this connection.
+
+        Return whether about 8 Mbit/s are free in each direction, or 16 Mbit/s if `is_strict`.
+        """
         ticks = _TRANSFER_TICKS // 2 if is_strict else _TRANSFER_TICKS
         async with self._transfer:
             for size_kib in _TRANSFER_KIB:
