@@ -105,10 +105,7 @@ class VenueState:
         The ledger may still remember references (idempotency keys) under these names.
         """
         self.unshared_submitters: set[str] = set()
-        """The `submitters` whose token has ever had the setting `shared_references` turned off.
-
-        The ledger may remember references that belong to such a token alone.
-        """
+        """The `submitters` that may have references of their own, because `shared_references` was once off."""
         self.token_owners: dict[str, str | None] = {}
         """The participant that last had each token name, even if it was revoked. None for an operator's token."""
         self.token_hashes: dict[str, str] = {}
