@@ -158,13 +158,17 @@ class FixClient:
     async def until(self, last: str) -> list[str]:
         """Read frames up to and including the first that contains `last`."""
         looked_at = 0
-        async with asyncio.timeout(DEADLINE_S):
-            while True:
-                for index in range(looked_at, len(self._found)):
-                    if last in self._found[index]:
-                        return await self.frames(index + 1)
-                looked_at = len(self._found)
-                assert await self._more(), (last, self._found[-3:])
+        try:
+            async with asyncio.timeout(DEADLINE_S):
+                while True:
+                    for index in range(looked_at, len(self._found)):
+                        if last in self._found[index]:
+                            return await self.frames(index + 1)
+                    looked_at = len(self._found)
+                    assert await self._more(), (last, self._found[-3:])
+        except TimeoutError as timeout:
+            timeout.add_note(f"{self.comp_id} waited for {last}. Its last unread frames are {self._found[-3:]}")
+            raise
 
     async def until_closed(self) -> list[str]:
         """Read frames until the connection closes."""

@@ -102,7 +102,10 @@ class RunningVenue:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        # The log is often in a directory that is removed after the test, so a failure takes the log's end with it.
+        if isinstance(error, Exception) and self.log.exists():
+            error.add_note(f"The venue's log ends with:\n{self.log_tail()}")
         self.stop()
 
     def stop(self, number: int = signal.SIGTERM) -> int:
