@@ -120,7 +120,7 @@ class Footprint:
                 self.subjects[ACCOUNT, account] = None
 
     def _add_asset(self, asset: str) -> None:
-        # Only an undefined asset is a subject, because a waiting operation may be about to define it. A defined asset
-        # never changes.
+        # A defined asset never changes, so it creates no dependency. An undefined asset does, because a waiting
+        # operation may be about to define it.
         if asset not in self._assets:
             self.subjects[_ASSET, asset] = None

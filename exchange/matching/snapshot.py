@@ -63,7 +63,10 @@ _decode_order = msgspec.msgpack.Decoder(OrderSnapshot).decode
 
 
 class BandSnapshot(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """The fields of ReferencePrice, PriceBand and Auction that were added after release 1.4."""
+    """The part of an instrument's state that was added after release 1.4. The older part is in InstrumentSnapshot.
+
+    `confirmation` belongs to the ReferencePrice, `held` to the PriceBand, and `next_phase` to the Auction.
+    """
 
     confirmation: int | None = _NOT_NEEDED
     """The position of the trade that confirmed the operator's price, or else `_NOT_NEEDED` or `_AWAITED`."""

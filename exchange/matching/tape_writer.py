@@ -388,7 +388,7 @@ class TapeWriter:
     def write_order_rejected(
         self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject, parked_at: int | None = None
     ) -> None:
-        """Write an OrderRejected. It echoes the attributes, in the order's own units, if the symbol is known."""
+        """Write an OrderRejected. For a NewOrder in a known symbol, it echoes the attributes in the order's own units."""
         echoed = request.attributes if isinstance(request, NewOrder) else request
         attributes = units = None
         if isinstance(request, NewOrder) and echoed.symbol in self._instruments:

@@ -28,7 +28,7 @@ OUTPUT_QUEUE_BYTES = 1024 * 1024
 _HANDOVER_S = 0.002
 """How long `write` waits for the thread to write a line, in seconds, if the queue was empty.
 
-While the reader keeps up, each line is therefore written before `write` returns, and a crash loses none.
+While the reader keeps up, a line is therefore normally written before `write` returns, and survives a crash.
 """
 _EXIT_S = 1.0
 """The longest time for which an exiting process waits for its queued lines, in seconds.

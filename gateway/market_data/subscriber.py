@@ -136,7 +136,10 @@ class FixSubscriber:
         """The News that explains the next snapshots, if the client did not request them."""
         self.backlog: Backlog[Message] = Backlog(encoder.output, _measure)
         self._waiting: dict[tuple[_Subscription, str], None] = {}
-        """The (subscription, symbol) pairs with updates in the backlog. They need new snapshots if it is discarded."""
+        """The (subscription, symbol) pairs that have had an update in the backlog since it was last empty.
+
+        They need new snapshots if the backlog is discarded.
+        """
         self._market = market
         self._encoder = encoder
         self._limits = limits

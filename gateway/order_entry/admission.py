@@ -133,7 +133,7 @@ class StallGate:
         return self._detector.stalled_partitions(now, since)
 
     def is_closed(self, now: MonotonicNs) -> bool:
-        """Return whether an order that is read now may have to be rejected for some partition."""
+        """Return whether the gate is closed to at least one partition. `closed_partitions` says which."""
         if self.delayed_since is None:
             return self._detector.is_any_stalled(now)
         return bool(self.closed_partitions(now))

@@ -125,8 +125,9 @@ class MessageStore:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""
         fix, progress, journal = self._fix, self._progress, self.journal
         if journal.state.old_logons_from and journal.state.old_logons_from != fix.numbers.old_logons_from:
-            # `old_logons_from` has changed, because the client has been told of a reset by the venue or has confirmed
-            # it. The next owner needs that to judge the client's next Logon, so journal the state.
+            # After the venue has reset the sequence numbers, `old_logons_from` rises if the client logs on with its old
+            # numbers, and becomes 0 once it uses the new ones. Journal each change, because the next owner needs the
+            # value to tell which numbers a Logon uses.
             self._is_state_due = True
         if not progress.sent and not self._is_state_due:
             return

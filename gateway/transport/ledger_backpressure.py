@@ -84,12 +84,13 @@ class _TransactionCount(NamedTuple):
 
 
 class _GuaranteedRate:
-    """A `limit` that rises at a steady rate. Input is not paused while a count, such as that of fills, is below it.
+    """Guarantees a minimum rate: input is never paused while a count, such as the number of fills, is below `limit`.
 
-    The count can overshoot the limit, because requests are still in flight when input pauses. The pause then lasts
-    until the limit has caught up, or else the ledger's queue could keep growing. The limit always stays near the count.
-    If it fell far behind, the fills of one large auction would pause trading for long. If it ran far ahead, a quiet
-    period would permit a flood.
+    The limit rises steadily. Requests that are in flight when input pauses can push the count past it. The pause then
+    lasts until the limit has caught up, so that the ledger's queue cannot keep growing.
+
+    The limit is clamped to a range around the count. Without the lower bound, the fills of one large auction would
+    cause a long pause. Without the upper bound, a quiet period would permit a flood.
     """
 
     def __init__(self) -> None:

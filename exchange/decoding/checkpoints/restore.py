@@ -305,9 +305,10 @@ class SnapshotReader:
     async def read_parts(
         self, checkpoint: Checkpoint, only: Container[str] | None = None
     ) -> tuple[list[StoredPart], Mapping[str, Compressed]]:
-        """Return a checkpoint's table of contents and its verified, compressed parts: all, or `only` those named.
+        """Return a checkpoint's table of contents and its parts, which are verified but still compressed.
 
-        Raises UnusableSnapshotError and the errors of `read_stream`.
+        If `only` is given, read just the parts that it names, and the OUTPUTS part. Raises UnusableSnapshotError and
+        the errors of `read_stream`.
         """
         contents = read_contents(
             checkpoint,

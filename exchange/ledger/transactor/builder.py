@@ -218,8 +218,8 @@ class TransactionBuilder:
     def _check_budgets(self, since: Savepoint, find_free: Callable[[str, str, int], int]) -> None:
         """Raise RejectedError if the entries after a savepoint take funds that are set aside, such as for a budget.
 
-        `find_free` takes an account, an asset and the available balance, and returns the exact amount that is not set
-        aside.
+        `find_free(account, asset, available)` returns how much of the available balance is not set aside, or a negative
+        number for a shortfall. `available` is in minor units, and the result is in the finer units of `to_exact`.
         """
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):

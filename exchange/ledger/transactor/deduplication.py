@@ -98,7 +98,10 @@ class DeduplicationWindow:
 
     @property
     def horizon(self) -> UtcNs | None:
-        """A time after which no forgotten reference was created or used. None if no reference has been forgotten."""
+        """Every forgotten reference was created and last used at or before this time.
+
+        It is None if no reference has been forgotten.
+        """
         return self._times.horizon
 
     def find_reference(self, keys: Iterable[bytes], operation: Operation) -> FirstUse | None:

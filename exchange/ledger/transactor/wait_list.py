@@ -58,7 +58,7 @@ class WaitList:
         self._queues: dict[Subject, deque[WaitingSubmission]] = {}
 
     def find_first(self, subject: Subject) -> WaitingSubmission | None:
-        """Return the earliest waiting submission with a subject."""
+        """Return the first submission in the queue for `subject`, or None if none is waiting."""
         return self._queues[subject][0] if subject in self._queues else None
 
     def count_predecessors(self, subjects: Iterable[Subject], overtakes: Subject | None) -> int:

@@ -50,7 +50,10 @@ class StopHandler:
         self._credit = credit
         self._cause = -1
         self._executed = 0
-        """The number of stops that the input record at position `_cause` has executed."""
+        """How much of MAX_STOPS_PER_RECORD the input record at position `_cause` has used.
+
+        A stop that is executed or parked counts as 1, but executing a slow stop counts as SCANNING_STOP_WEIGHT.
+        """
 
     def run(self, instrument: TradedInstrument) -> None:
         """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""

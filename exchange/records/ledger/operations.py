@@ -1,6 +1,7 @@
 """Records of the `operations/<process>` streams, and of the clearing partition's `refdata` stream.
 
-Amounts are positive and in minor units. An account's available balance is its total minus the amount held.
+Amounts are in minor units. They are positive, except in a reversal's legs, where a debit is negative. An account's
+available balance is its total minus the amount held.
 """
 
 from collections.abc import Callable

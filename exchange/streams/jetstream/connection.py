@@ -161,7 +161,10 @@ class Connection:
         return self._closing or self.failed.done()
 
     def find_server_failure(self, url: str) -> str | None:
-        """Return why the server at `url` could not be reached. Return None unless every server is unreachable."""
+        """Return why the server at `url` could not be reached, while no server at all can be reached.
+
+        At other times, and once this connection has stopped, return None.
+        """
         return self._chooser.failures.get(url) if self.is_cluster_unreachable and not self.is_stopped else None
 
     def start(self) -> None:

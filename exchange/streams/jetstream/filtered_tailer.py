@@ -257,7 +257,7 @@ class FilteredTailer:
         known.ahead.drop_passed(known.fold)
 
     def _limit_lag(self) -> None:
-        """Make the catch-up fetch messages until the fold is within _MAX_LAG_MESSAGES of the log's end.
+        """Fetch messages in the background, until the fold is within _MAX_LAG_MESSAGES of the log's end.
 
         This has an effect only if there was no recent index entry to skip to, for example because no indexer is
         running.

@@ -140,8 +140,8 @@ async def store_in_index(connection: Connection, partition: str, data: bytes) ->
 async def fit_in_message(connection: Connection, partition: str, content: bytes, *, is_split: bool = False) -> bytes:
     """Return the message to publish for `content`, which may exceed the server's size limit.
 
-    If `content` fits, return it unchanged. If it is too large, or if `is_split` is set, first store it in the log as
-    several parts. Then return a small message, the head, that lists the sequence numbers of the parts.
+    Normally that is `content` itself. But if it is too large, or if `is_split` is set, it is first stored in the log as
+    one or more parts. The result is then a small message, the head, that lists the sequence numbers of the parts.
     """
     parts = split_into_parts(content, connection.max_payload, is_forced=is_split)
     sequences = [await store_in_index(connection, partition, part) for part in parts]

@@ -353,10 +353,10 @@ class PeerReader:
             sent_position=position,
             interval_ms=interval_ms,
             replica_group=replica_group,
-            # Binding records name the streams and their owners, and every Logon in the venue's history has added one.
-            # Leave out the old ones for a reader that starts at position 0, since the reply above has named its
-            # streams. Send them all to a reader that resumes at a later position. That reader may have seen earlier
-            # binding records, and would report a gap if some were left out.
+            # Binding records name the streams and their owners. Every Logon adds one, so there can be very many. Those
+            # before `bindings_from` are not sent. A reader that starts at position 0 needs only the recent ones,
+            # because the reply above has named its streams. A reader that resumes at a later position gets them all: it
+            # may have seen earlier ones, and would report a gap if some were left out.
             bindings_from=appender.recent.first if position == 0 else Position(0),
         )
 

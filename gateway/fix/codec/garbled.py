@@ -15,7 +15,8 @@ TLS_HANDSHAKE = b"\x16\x03"
 _EXAMINED_BYTES = 2_048
 """The maximum number of bytes that are examined to explain one garbled frame.
 
-This bounds the CPU time that a peer can use: one socket read can hold many nested frame starts, and each is explained.
+This bounds the CPU time that a peer can use. One socket read can contain `8=FIX` many times, and each may start a
+garbled frame. Without a limit, each explanation could scan the rest of the input.
 """
 _START = re.compile(rb"8=FIXT?\.\d\.\d([^=\x01]{1,6}|\x01)9=")
 """Matches the start of a frame, up to `9=`. The capture group is the delimiter that the sender uses, right or wrong."""

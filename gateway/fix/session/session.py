@@ -443,7 +443,7 @@ class Session:
         """Resend one message of the range from `next_resend`, preceded by a gap fill if needed.
 
         Pass the message as it was first transmitted: `translate` is not applied. Return False if the requesting
-        connection has closed. Raises ValueError if the message is out of order.
+        connection has closed, or if no resend is in progress. Raises ValueError if the message is out of order.
         """
         if generation != self._state.generation or not self._state.resends.active:
             return False

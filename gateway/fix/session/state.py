@@ -128,9 +128,10 @@ class SequenceState(NamedTuple):
     - `next_in` and `next_out` are the next inbound and outbound MsgSeqNum.
     - `acked_seq_num` is the last MsgSeqNum that the peer acknowledged.
     - `last_application` is the MsgSeqNum of the last application message sent.
-    - `old_logons_from` is normally 0. A driver that resets the sequence numbers sets it to FIRST_OLD_LOGON, and it
-      stays set until the peer uses the new numbers. Meanwhile, a Logon with at least this MsgSeqNum is taken to use the
-      old numbers, and is answered with ResetSeqNumFlag(141)=Y.
+    - `old_logons_from` is a threshold that applies after a driver has reset the sequence numbers. A Logon with at least
+      this MsgSeqNum is taken to use the old numbers, and is answered with ResetSeqNumFlag(141)=Y. The threshold starts
+      at FIRST_OLD_LOGON, and each such Logon raises it to its own MsgSeqNum. It is 0 if there has been no reset, and
+      once the peer uses the new numbers.
     """
 
     sequence_index: int = 0

@@ -200,7 +200,7 @@ ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
 _KNOWN_TAGS: Final = ORDER_TAGS.union(_INSTRUCTIONS, _DEFAULT_VALUES)
 _LAST_TAGS: Final = {b"FIX.4.2": 446, b"FIX.4.4": LAST_FIX_4_4_TAG, FIXT: 50_002}
 _USER_DEFINED: Final = range(5_000, 40_000)
-"""Tags reserved for agreement between counterparties (FIX 4.4 vol. 1, user defined fields)."""
+"""The tags that FIX leaves to its users, for user-defined fields."""
 
 
 def is_user_defined(tag: bytes) -> bool:

@@ -173,9 +173,9 @@ class MassRequests:
 
     @property
     def awaits_order_list(self) -> bool:
-        """Whether the order list for the Logon is incomplete, so that later reports must wait.
+        """Whether later reports must wait for the list of live orders that is sent after a Logon.
 
-        It is also false once the request has timed out and a partial response has been sent.
+        The wait ends when every partition has answered, or when the request times out and a partial response is sent.
         """
         return self._at_logon is not None and self._at_logon.requested_at is not None
 
