@@ -37,7 +37,7 @@ class _Series:
     last: UtcNs
     rejects: int = 0
     aggressive_rejects: int = 0
-    """How many of the rejects were of bids above the band or of offers below it."""
+    """How many of the rejects were of bids above the band, of offers below it, or of market orders."""
     participants: set[str] = field(default_factory=set)
 
 
@@ -55,11 +55,17 @@ class BandRejectCounter:
     def add(self, instrument: TradedInstrument, participant: str, attributes: OrderAttributes, now: UtcNs) -> None:
         """Count an order or a cancel/replace that the band has blocked.
 
-        The band has either rejected it or, in an instrument with volatility auctions, kept it from trading.
+        The band has either rejected the order or, in an instrument with volatility auctions, kept it from trading. A
+        bid above the band, an offer below it and a market order always count. Any other order counts only if its own
+        side of the book is empty.
         """
-        price, (own_side, _) = attributes.price or 0, instrument.sides[attributes.side]
-        is_buy = attributes.side is Side.BUY
-        is_aggressive = price > instrument.band.highest if is_buy else price < instrument.band.lowest
+        price, (own_side, _) = attributes.price, instrument.sides[attributes.side]
+        if price is None:
+            is_aggressive = True
+        elif attributes.side is Side.BUY:
+            is_aggressive = price > instrument.band.highest
+        else:
+            is_aggressive = price < instrument.band.lowest
         if not is_aggressive and own_side.best() is not None:
             return  # the order would only have rested behind better prices, so no trade was blocked
         series = self._series.get(instrument.symbol)
@@ -86,8 +92,11 @@ class BandRejectCounter:
     def _continues(self, series: _Series, instrument: TradedInstrument, now: UtcNs) -> bool:
         """Return whether a series still suggests that the band blocks trading.
 
-        A trade or a move of the band ends the series. It also ends once the orders that were accepted since it began
-        outnumber its `aggressive_rejects`.
+        A series ends in any of these cases:
+        - The instrument trades, or its band moves.
+        - The instrument is in a phase that accepts no orders.
+        - The orders accepted since the series began outnumber its `aggressive_rejects`.
+        - The last reject is _FORGET_AFTER_NS old, or venue time has been set back to before that reject.
         """
         # With volatility auctions, even blocked orders are accepted, so the number of accepted orders says nothing.
         accepted = 0 if instrument.volatility_auction_s else self._orders.get(instrument.symbol, 0) - series.orders

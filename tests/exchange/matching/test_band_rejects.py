@@ -41,7 +41,8 @@ def test_ten_rejects_over_half_a_minute_block_an_instrument(venue: Venue, side: 
     assert (wait(venue, 899), wait(venue, 1)) == ({"ALFA": 2}, {})
 
 
-def test_immediate_orders_count_if_they_cannot_start_a_volatility_auction() -> None:
+@pytest.mark.parametrize("price", [125, None], ids=["limit", "market"])
+def test_immediate_orders_count_if_they_cannot_start_a_volatility_auction(price: int | None) -> None:
     venue = Venue(price_band="5", volatility_auction_s=60)
     venue.restarts = False
     venue.order("S", SELL, 1, 100)
@@ -50,7 +51,7 @@ def test_immediate_orders_count_if_they_cannot_start_a_volatility_auction() -> N
     for number in range(10):
         assert wait(venue, 4) == {}
         venue.order(f"A{number}", BUY, 1, 99)
-        venue.order(f"b{number}", BUY, 1, 125, IOC)
+        venue.order(f"b{number}", BUY, 1, price, IOC)
     assert venue.matcher.blocked_by_band == {"ALFA": 1}
 
 
