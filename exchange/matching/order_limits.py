@@ -4,8 +4,8 @@ Both kinds of request go through `OrderLimits.check`, also when they are resent 
 there thus applies to all of them, unless it makes an explicit exception. The checks are in the order of the reject
 precedence (docs/reference/rules.md).
 
-If a new check finds a replace wrong in itself, whatever the state of the market, add it to `check_terms` as well. For
-speed, `check` repeats those checks instead of calling `check_terms`.
+Some checks reject a replace that is invalid in itself, whatever the state of the market. Add such a check to both
+`check` and `check_terms`. For speed, `check` repeats these checks instead of calling `check_terms`.
 
 Two other limits are also shared by orders and replaces, but come elsewhere in the reject precedence. `largest_order` is
 checked earlier, in `validate_order_attributes`. Funds are checked later, in `CreditHandler.check`.
@@ -58,10 +58,13 @@ class OrderLimits:
         """Return the first reason to reject a request that would give an order these attributes, or None.
 
         `parked` is given for a new order that has waited for funds. `replaced` is the live order that a cancel/replace
-        changes. A replace that `keeps_priority` adds nothing to the book, so it is exempt from most checks. A member
-        must be able to reduce an order even during a halt, or after a limit was lowered.
+        changes.
 
-        This runs for every order, so it tests whether a limit is set before it calls the function that checks it.
+        `keeps_priority` is true for a replace that keeps the order's time priority. Such a replace adds nothing to the
+        book, so it is exempt from most checks. This lets a member reduce an order even during a halt, or after a limit
+        was lowered.
+
+        This method runs for every order. For speed, it calls the check of a limit only if that limit is set.
         """
         market, participant, account = self._market, source.participant, attributes.account
         if not is_plain and (reject := self._check_options(request, attributes, instrument)):
@@ -109,7 +112,14 @@ class OrderLimits:
     def check_terms(
         self, request: ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument
     ) -> Reject | None:
-        """Return a reject if a cancel/replace is wrong in itself, or None. `check` makes these checks too."""
+        """Return a reject if a cancel/replace has invalid options or a price above `max_price`, otherwise None.
+
+        Such a replace is invalid in itself, whatever the state of the market. `check` makes these checks too.
+        """
+        # An expiry that has passed is not a fault of the request, which may only have been slow to arrive. So do not
+        # compare the stated expiry with the time. `attributes` still has it, to be checked against the time in force.
+        if request.options is not None:
+            request = structs.replace(request, options=structs.replace(request.options, expire_time=0, expire_date=0))
         reject = self._check_options(request, attributes, instrument)
         return reject or (None if instrument.max_price is None else check_max_price(attributes, instrument))
 
@@ -149,8 +159,12 @@ class OrderLimits:
     def _may_be_small(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> bool:
         """Return whether a request is exempt from `min_notional`.
 
-        Reducing an order is not enough to be exempt. A member could otherwise enter a valid order, and then reduce it
-        to any size.
+        These requests are exempt:
+        - An order or a replace that exactly closes a position in a collateralized contract.
+        - A replace that ends its order.
+        - A replace that keeps the order's time priority, and lowers neither its quantity nor its peak.
+
+        Other reductions are not exempt. A member could otherwise enter a valid order, and then reduce it to any size.
         """
         if replaced is None:
             return self._closes_position(participant, attributes, attributes.quantity)
@@ -162,10 +176,12 @@ class OrderLimits:
         return self._closes_position(participant, attributes, attributes.quantity - old.quantity)
 
     def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
-        """Return whether the participant's open orders on one side, with `added_lots`, exactly close its position.
+        """Return whether a request exactly closes the participant's position in a collateralized contract.
 
-        In a collateralized contract, such a request is exempt from `min_notional`. The holder of a small position could
-        otherwise never close it.
+        That is so if the participant's open lots on the request's side, plus `added_lots`, would bring the position to
+        0. An iceberg that hides part of its quantity does not qualify.
+
+        Such a request is exempt from `min_notional`. The holder of a small position could otherwise never close it.
         """
         market, instrument = self._market, self._market.instruments[attributes.symbol]
         if instrument.max_price is None or find_peak(attributes) < attributes.quantity:

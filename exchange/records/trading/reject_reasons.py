@@ -15,7 +15,7 @@ class RejectReason(IntEnum):
     QUARANTINED = 50
     """The record crashed the venue's decoders, and the operator quarantined it."""
     THROTTLED = 51
-    """The session exceeded its order rate limit, or the participant its quota of records."""
+    """The session exceeded its order rate limit, or the participant exceeded its quota of records."""
     NOT_ENTITLED = 52
     """The session is not permitted to make this request."""
     GATE_CLOSED = 53
@@ -32,7 +32,10 @@ class RejectReason(IntEnum):
     Trading would be unsafe: if the gateway's clock is right, the book may hold orders that should have expired.
     """
     STALE_ORDER = 15
-    """The request was first sent more than `stale_after_s` ago, or was resent after a cancel on disconnect."""
+    """The request was first sent more than `stale_after_s` ago, or is a resend from before a cancel on disconnect.
+
+    A close-out also gets this reject if the balances that it was based on may be out of date.
+    """
     KILL_SWITCH = 65
     """The kill switch of the session, of its participant or of the venue is active."""
     SAFE_MODE = 220
@@ -40,7 +43,7 @@ class RejectReason(IntEnum):
     SCRIPTED = 200
     """A rule or a command of the sandbox rejected the request. The detail holds FIX fields for the report."""
     UNKNOWN_SYMBOL = 3
-    """Symbol(55) is not an instrument of this venue, or not one of the partition it was sent to."""
+    """Symbol(55) is not an instrument of this venue, or does not belong to the partition that received the request."""
     INSTRUMENT_DELISTED = 60
     """The instrument was delisted from the partition that the request was sent to."""
     UNITS_CHANGED = 61
@@ -52,19 +55,19 @@ class RejectReason(IntEnum):
     UNSUPPORTED_ORDER_TYPE = 4
     """OrdType(40) is not supported, or a replace would change the order's type."""
     UNSUPPORTED_TIME_IN_FORCE = 5
-    """TimeInForce(59) is not supported or, in a replace, is not valid for a resting order."""
+    """TimeInForce(59) is not supported for this order type, or a replace would change it in a forbidden way."""
     UNSUPPORTED_TERM = 16
     """The order has an unsupported attribute, such as a peg or a start time."""
     PRICE_MISSING = 6
     """A limit order without Price(44)."""
     PRICE_MALFORMED = 7
-    """Price(44) is not a plain decimal number within the limits."""
+    """Price(44) is not a plain positive decimal number, or is too large for the venue to represent."""
     PRICE_OFF_TICK = 8
     """Price(44) is not a multiple of the instrument's tick."""
     QUANTITY_MISSING = 9
     """OrderQty(38) is absent."""
     QUANTITY_MALFORMED = 10
-    """OrderQty(38) is not a plain positive decimal number within the limits."""
+    """OrderQty(38) is not a plain positive decimal number, or is too large for the venue to represent."""
     QUANTITY_OFF_LOT = 11
     """OrderQty(38) is not a multiple of the instrument's lot."""
     QUANTITY_TOO_LARGE = 12
@@ -72,13 +75,21 @@ class RejectReason(IntEnum):
     INVALID_EXPIRY = 80
     """The order's expiry is invalid.
 
-    A GTD order needs either ExpireTime(126) or ExpireDate(432), but not both, and must not have expired already. Any
-    other order may have neither field.
+    A GTD order needs exactly one of ExpireTime(126) and ExpireDate(432), and must not have expired already. Other
+    orders must not have these fields.
     """
     INVALID_STOP_PRICE = 81
-    """StopPx(99) is missing from a stop or stop-limit order, or present in another order."""
+    """StopPx(99) is invalid.
+
+    A stop or stop-limit order needs a well-formed stop price that is a multiple of the tick. Other order types must not
+    have one.
+    """
     INVALID_MAX_FLOOR = 82
-    """MaxFloor(111) exceeds OrderQty(38), or is set on an order that cannot rest in the book with a limit price."""
+    """MaxFloor(111) is invalid.
+
+    It must be a well-formed multiple of the lot, and at most OrderQty(38). It must also agree with any
+    DisplayQty(1138). Only an order that can rest in the book with a limit price may have it.
+    """
     PRICE_ABOVE_MAXIMUM = 34
     """Price(44), StopPx(99) or the price of a correction is above the most that the contract can pay."""
     UNKNOWN_ACCOUNT = 14
@@ -88,17 +99,17 @@ class RejectReason(IntEnum):
     ORDER_MOVED = 62
     """A status request names the ClOrdID of an order from before the instrument moved to this partition."""
     UNKNOWN_ORDER = 20
-    """This partition has no such live or remembered order for the participant."""
+    """The order that the request names is not among the participant's live or remembered orders in this partition."""
     ORDER_MISMATCH = 21
     """The request's symbol, side or account differs from the order's."""
     ORDER_ENDED = 22
     """The order to cancel or replace is already filled, canceled or expired."""
     SUPERSEDED_CL_ORD_ID = 23
-    """OrigClOrdID(41) of a cancel or replace was superseded by an earlier replace."""
+    """OrigClOrdID(41) of a cancel or replace is out of date, because a replace has given the order a new ClOrdID."""
     CONTRACT_CLOSED = 210
     """The instrument has reached its closing time, or its result has been announced."""
     INSTRUMENT_HALTED = 30
-    """The operator has halted the instrument: nothing enters its book until it is resumed."""
+    """The instrument is halted: nothing enters its book until the operator resumes it."""
     MARKET_CLOSED = 83
     """The instrument is closed."""
     WRONG_PHASE = 84
@@ -122,9 +133,20 @@ class RejectReason(IntEnum):
     CREDIT_CHECK_REQUIRED = 36
     """Only credit-checked participants may trade a collateralized contract."""
     CREDIT_UNAVAILABLE = 32
-    """The request waited for funds, and the ledger did not respond in time or too many requests were waiting."""
+    """The venue could not get the funds for the request from the ledger, although the participant may have them.
+
+    The causes are:
+
+    - The ledger did not respond in time.
+    - Too many of the participant's requests were already waiting for funds.
+    - The participant's budgets are suspended.
+    - The request is a replace, and a later replace of the same order was refused while this one waited.
+    """
     INSUFFICIENT_CREDIT = 33
-    """The order needs more than the participant's free funds and credit line, or its account is overdrawn or frozen."""
+    """The order needs more than the participant's free funds plus its credit line.
+
+    This is also the reason if the participant's ledger account is overdrawn or frozen.
+    """
     TRADE_TOO_OLD = 120
     """The trade to bust or correct is older than the recent trades that the matcher remembers."""
     UNKNOWN_TRADE = 121
@@ -136,18 +158,22 @@ class RejectReason(IntEnum):
 
 
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
-"""The rejects of the gateway's admission checks. They depend on timing, so the member may use the ClOrdID again."""
+"""The rejects of the gateway's admission checks.
+
+These checks judge the state of the session or the venue, and not the content of the request. The member may therefore
+use the ClOrdID again.
+"""
 
 
 class RejectCategory(Enum):
     """What a reject is due to. For a cancel/replace, this decides what happens to the order (refused_replaces.py)."""
 
     LOAD = auto()
-    """The request was too late, or the venue or the session was too busy. The request's terms were not checked."""
+    """The request was too late, or the venue or the session was too busy. Its terms did not cause the reject."""
     STATE = auto()
     """The state of the market, or a limit. The same request could be accepted at another time."""
     REQUEST = auto()
-    """The request is invalid in itself. Rejects by a sandbox's script or by a quarantine also count as this."""
+    """The request is invalid in itself. This category also covers SCRIPTED and QUARANTINED."""
 
 
 def _classify(reason: RejectReason) -> RejectCategory:
@@ -173,6 +199,7 @@ def _classify(reason: RejectReason) -> RejectCategory:
             | RejectReason.MARKET_CLOSED
             | RejectReason.WRONG_PHASE
             | RejectReason.PRICE_OUTSIDE_BAND
+            | RejectReason.INVALID_EXPIRY
             | RejectReason.STOP_PRICE_REACHED
             | RejectReason.POST_ONLY_WOULD_TRADE
             | RejectReason.NO_OPPOSITE_ORDERS
@@ -202,7 +229,6 @@ def _classify(reason: RejectReason) -> RejectCategory:
             | RejectReason.QUANTITY_MISSING
             | RejectReason.QUANTITY_MALFORMED
             | RejectReason.QUANTITY_OFF_LOT
-            | RejectReason.INVALID_EXPIRY
             | RejectReason.INVALID_STOP_PRICE
             | RejectReason.INVALID_MAX_FLOOR
             | RejectReason.PRICE_ABOVE_MAXIMUM
@@ -240,7 +266,8 @@ UNIT_REJECTS = frozenset(
 )
 """The gateway's reject reasons that depend on an instrument's tick size or lot size.
 
-Those sizes can change, so a request that gets one of these rejects may have been valid when it was first sent.
+Those sizes can change. A resent request can therefore get one of these rejects although it was valid when it was first
+sent.
 """
 
 

@@ -151,7 +151,7 @@ STATES_AND_LIMITS = (
     RejectReason.INSTRUMENT_HALTED, RejectReason.MARKET_CLOSED, RejectReason.WRONG_PHASE,
     RejectReason.PRICE_OUTSIDE_BAND, RejectReason.STOP_PRICE_REACHED, RejectReason.POST_ONLY_WOULD_TRADE,
     RejectReason.NOTIONAL_TOO_SMALL, RejectReason.NOTIONAL_TOO_LARGE, RejectReason.POSITION_LIMIT,
-    RejectReason.INSUFFICIENT_CREDIT,
+    RejectReason.INSUFFICIENT_CREDIT, RejectReason.INVALID_EXPIRY,
 )  # fmt: skip
 """Those for which the replace of a live order can be rejected."""
 UNIT_REJECTS = (
@@ -1196,8 +1196,12 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
                 yield from self.validate_minimum(new, new.quantity - order.quantity)
 
-    def validate_replacement(self, order: SlowOrder, request: ReplaceOrder) -> Iterator[RejectReason]:
+    def validate_replacement(
+        self, order: SlowOrder, request: ReplaceOrder, may_have_expired: bool = False
+    ) -> Iterator[RejectReason]:
         new, named = self.draft_replacement(order, request), find_new_terms(request, order)
+        if may_have_expired:
+            named = structs.replace(named, expire_time=0, expire_date=0)
         if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
             yield RejectReason.UNSUPPORTED_TERM
         yield from validate_combination(new, named, self.now, self.trade_date)
@@ -1318,7 +1322,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return True
         if request.units != order.units:
             return False
-        return any(validate_replace_terms(request, order, 2**64)) or any(self.validate_replacement(order, request))
+        if any(validate_replace_terms(request, order, 2**64)):
+            return True
+        return any(self.validate_replacement(order, request, may_have_expired=True))
 
     def restrict(self, order: SlowOrder, request: ReplaceOrder | InvalidReplace) -> list[Any]:
         """Cancel or lower the order of a refused replace."""

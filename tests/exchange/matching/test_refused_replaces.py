@@ -170,6 +170,16 @@ def test_earlier_expiry_cancels_the_order(old: Any, new: Any, is_canceled: bool)
     assert venue.send(ACME, refuse(build_replace(10, 100, **new)))[1:] == ["REPLACE_REFUSED A"] * is_canceled
 
 
+@pytest.mark.parametrize(("rules", "outcome"), [(Rules.RELEASE_1_5, []), (Rules.RELEASE_2_0, ["REPLACE_REFUSED A"])])
+@pytest.mark.parametrize("expiry", [{"expire_time": at(10)}, {"expire_date": 2000_01_01}])
+def test_expiry_that_has_passed_on_the_way_cancels_the_order(expiry: Any, rules: Rules, outcome: list[str]) -> None:
+    venue = scheduled_venue()
+    venue.send("refdata", LimitSet("rules", rules))
+    venue.tick_at(11)
+    venue.order("A", SELL, 10, 100)
+    assert venue.send(ACME, build_replace(10, 103, time_in_force=GTD, **expiry)) == ["INVALID_EXPIRY", *outcome]
+
+
 def test_stop_is_only_reduced() -> None:
     venue = Venue(min_notional="5")
     venue.order("A", SELL, 100, 90, GTC, stop_price=95)
@@ -333,6 +343,7 @@ def test_reduction_in_safe_mode_is_rejected_and_lowers_the_order(venue: Venue) -
         build_replace(2_000, 113, order_type=MARKET),
         build_replace(2_000, 113, time_in_force=IOC),
         build_replace(2_000, 113, time_in_force=GTD),
+        build_replace(2_000, 113, expire_time=1),
         build_replace(2_000, 113, stop_price=5),
         build_replace(2_000, 113, max_floor=2_001),
         build_replace(2_000, 113, min_qty=1),

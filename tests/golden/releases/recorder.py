@@ -119,6 +119,14 @@ async def refuse_replaces_for_limits(venue: RunningVenue, seller: FixClient) -> 
     admin(venue, "instrument change ZETA --unset min_notional")
 
 
+async def refuse_replace_for_expiry(seller: FixClient) -> None:
+    """Send a replace whose ExpireTime has passed, which cancels its offer."""
+    await enter(seller, "EXPIRY", "sell 10 105")
+    terms = format_terms("sell 10 106").replace("59=1|", "59=6|126=20200101-00:00:00|")
+    await seller.send(seller.frame("G", f"11=HAS-EXPIRED|41=EXPIRY|{terms}"))
+    await expect(seller, "HAS-EXPIRED", "|58=INVALID_EXPIRY")
+
+
 async def overtake_waiting_order(venue: RunningVenue, buyer: FixClient) -> None:
     """Send a bid that waits for funds while the ledger is paused. Lower another bid, which does not wait behind it."""
     await enter(buyer, "BID", "buy 10 95")
@@ -173,6 +181,7 @@ async def trade_before_move(venue: RunningVenue) -> None:
     await trade(crux, bolt, 100)  # ends the wide band
     await trade(crux, bolt, 101)  # only moves the band, which needs no record
     await refuse_replaces_for_limits(venue, crux)
+    await refuse_replace_for_expiry(crux)
     await overtake_waiting_order(venue, bolt)
     await refuse_replaces_for_book_and_funds(crux, bolt)
     await refuse_replaces_for_phases(venue, crux)

@@ -50,6 +50,7 @@ def events(records: list[object]) -> list[str]:
         ("BREAKS-LARGEST-ORDER QUANTITY_TOO_LARGE", "LARGEST-ORDER OrderCanceled 0"),
         ("BREAKS-MAX-NOTIONAL NOTIONAL_TOO_LARGE", "MAX-NOTIONAL OrderCanceled 0"),
         ("BREAKS-MIN-NOTIONAL NOTIONAL_TOO_SMALL", "MIN-NOTIONAL OrderCanceled 0"),
+        ("HAS-EXPIRED INVALID_EXPIRY", "EXPIRY OrderCanceled 0"),
         ("WOULD-TRADE POST_ONLY_WOULD_TRADE", "POST-ONLY OrderRestricted 4"),
         ("LACKS-FUNDS INSUFFICIENT_CREDIT", "RETREATS OrderCanceled 0"),
         ("WHILE-HALTED INSTRUMENT_HALTED", "HALT OrderCanceled 0"),
