@@ -70,7 +70,7 @@ from gateway.withdrawal import withdraw_while_congested
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500
-"""How many of each port's newest sessions are always listed in the status. Older ones are listed only if in use."""
+"""How many of each port's newest sessions are always listed in the status. See `_select_listed_sessions`."""
 log = logger()
 
 
@@ -101,7 +101,7 @@ class Gateway:
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
         self._is_loaded = False
-        """Whether the existing reference data has been read. Until then, records are only collected, not acted on."""
+        """Whether the existing reference data has been read. Until then, `_on_reference_data` ignores each record."""
         self._opening: dict[str, asyncio.Task[None]] = {}
         """The running tasks that add a session or wait for a user partition.
 
@@ -211,7 +211,7 @@ class Gateway:
         return serve_hop(self._config, port.hop, self._find_problem)
 
     def _find_problem(self) -> str:
-        """Return why orders that arrive now would wait or be rejected, or an empty string."""
+        """Return why orders that arrive now would wait or be rejected. The string is empty if there is no problem."""
         if reason := next((client.reason for client in self._distinct_clients if not client.connected), None):
             return f"is not connected to the log: {reason}"
         return f"sees a stall of {', '.join(self._stalled_partitions)}" if self._stalled_partitions else ""
@@ -237,7 +237,7 @@ class Gateway:
         self._weigh_fills()
 
     def _follow_user_partition(self, name: str) -> ReportDispatcher:
-        """Return the dispatcher of a user partition, and start it if there is none yet."""
+        """Return the dispatcher of a user partition. If there is none yet, create and start one."""
         if name in self._dispatchers:
             return self._dispatchers[name]
         dispatcher = self._dispatchers[name] = ReportDispatcher(
@@ -272,7 +272,10 @@ class Gateway:
         return next((record.participant.user_partition for record in records), None)
 
     def _open_dispatcher_for(self, participant: str) -> ReportDispatcher | None:
-        """Start to read a participant's user partition for a drop copy. Return its dispatcher, or None if not ready."""
+        """Return the dispatcher of a participant's user partition, for a drop copy. Start it if necessary.
+
+        Return None if the participant is unknown, or if the dispatcher is not ready yet.
+        """
         if (name := self._find_user_partition(participant)) is None:
             return None
         dispatcher = self._follow_user_partition(name)
@@ -287,7 +290,11 @@ class Gateway:
         return {session.user_partition, *filter(None, map(self._find_user_partition, owners))}
 
     async def _wait_for_user_partitions(self, session: SessionContext) -> None:
-        """Wait until the user partitions that a session needs are being read."""
+        """Start to read the user partitions that a session needs, and wait until their dispatchers are ready.
+
+        For an order-entry session, also wait until the gateway knows which symbol partitions are stalled. Return at
+        once if this gateway reads no partition on demand.
+        """
         if not self._entry.read_on_demand:
             return
         dispatchers = [self._follow_user_partition(name) for name in sorted(self._list_user_partitions(session))]
@@ -297,7 +304,10 @@ class Gateway:
             await self._wait_for_heartbeats(self._dispatchers[session.user_partition])
 
     async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
-        """Wait until a dispatcher knows which symbol partitions are stalled. Orders for those must be rejected."""
+        """Wait until a dispatcher knows which symbol partitions are stalled.
+
+        The gateway must know this before it takes orders, because it rejects those for a stalled partition.
+        """
         if not dispatcher.stalls.is_initialized(instant().monotonic):
             await dispatcher.read_stored_heartbeats(list(self._references))
         while not dispatcher.stalls.is_initialized(instant().monotonic):  # noqa: ASYNC110
@@ -349,7 +359,8 @@ class Gateway:
         """Add a session, so that it can log on.
 
         First wait until every symbol partition knows the session's participant. Then wait until the participant's user
-        partition is being read, unless this gateway reads that partition only on demand.
+        partition is being read. The second wait is skipped if this gateway serves no reports, or reads that partition
+        only on demand.
         """
         entry = record.session
         await wait_for_reference_data(self._references, entry.participant)
@@ -422,7 +433,8 @@ class Gateway:
         backpressure = self.intake.backpressure
         while True:
             may_pause = backpressure.has_many_unbooked_fills or backpressure.is_behind
-            await asyncio.sleep((LEDGER_CHECK_MS if may_pause else STALL_CHECK_MS) / 1000)
+            interval_ms = LEDGER_CHECK_MS if may_pause else STALL_CHECK_MS
+            await asyncio.sleep(interval_ms / 1000)
             if not self._listening:
                 continue
             now = instant()
@@ -438,7 +450,7 @@ class Gateway:
             self.intake.check(stalled, now.monotonic)
             if self._ledger is not None:
                 self._ledger.check(now.monotonic)
-            self.order_entry.check_stalls(cut_off, now)
+            self.order_entry.check_stalls(cut_off, interval_ms, now)
             self.market_data.check_staleness(now)
 
     async def monitor_link(self) -> None:
@@ -492,7 +504,10 @@ class Gateway:
             )
 
     async def read_stored_numbers(self) -> None:
-        """Read the stored sequence numbers of the sessions that have not logged on here yet, for the status."""
+        """Read sequence numbers from the journals, so that the status can show them.
+
+        They are kept only for the sessions that have not yet logged on to this gateway.
+        """
         client = self._clients[SESSION]
         ends = (await retry_until_connected(partial(client.state, SESSION))).durable_stream_ends
         self._journalled = {name for name, end in ends.items() if end}
@@ -523,9 +538,14 @@ class Gateway:
         await self._message_log.close()
 
     def _select_listed_sessions(self) -> list[SessionContext]:
-        """Return the sessions to list in the status: the newest, and older ones that are in use or disabled.
+        """Return the sessions to list in the status.
 
-        The status is polled often and built on the event loop. Listing 10,000 sessions would delay orders each time.
+        The newest LISTED_SESSIONS of each port are always listed. An older session is listed if this gateway owns it,
+        or if it is disabled. It is also listed if it may have state to show (`_has_state`), unless it is a member
+        token's session.
+
+        The list is limited because the status is polled often, and is built on the event loop. Listing 10,000 sessions
+        would delay orders each time.
         """
         listed: list[SessionContext] = []
         for port in self.ports.values():

@@ -62,10 +62,11 @@ class Throttle:
         self._ban_ends: DeadlineNs = 0
 
     def check(self, msg_type: bytes, is_resend: bool, now: MonotonicNs, held_ns: int = 0) -> Verdict:
-        """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y.
+        """Count a message and return the decision.
 
-        `held_ns` is how long the gateway has held the message. The throttle uses the time of arrival, so that orders
-        that queued up in the gateway do not look like a burst.
+        `is_resend` means that the message is a resend that the gateway has requested. `held_ns` is how long the gateway
+        has held the message. The throttle uses the time of arrival, so that orders that queued up in the gateway do not
+        look like a burst.
         """
         if is_resend or msg_type not in _ORDERS:
             return Verdict.ADMITTED
@@ -87,12 +88,15 @@ class Throttle:
         return Verdict.REJECTED_WITH_LOGOUT
 
     def ban_left_s(self, now: MonotonicNs) -> int:
-        """Return the seconds, rounded up, for which a Logon is still rejected as BANNED_FOR_BREACHES, or 0."""
+        """Return the seconds left, rounded up, in which Logons are rejected as BANNED_FOR_BREACHES.
+
+        The result is 0 if the session is not banned.
+        """
         return max(0, self._ban_ends - now + SECOND_NS - 1) // SECOND_NS
 
 
 STALL_CHECK_MS = 250
-"""The interval at which the gateway checks for stalls, with each `StallGate` and its `CutOffDetector`."""
+"""The longest interval between the gateway's checks for stalls, which call each `StallGate` and `CutOffDetector`."""
 
 
 class StallGate:
@@ -105,7 +109,7 @@ class StallGate:
         self._detector = detector
         self._announced: list[str] = []
         self.delayed_since: MonotonicNs | None = None
-        """Since when the oldest unprocessed input may have been waiting, or None if no input waits."""
+        """The time since which the oldest unprocessed input may have been waiting, or None if no input waits."""
         self._was_delayed = False
         """Whether input has waited since the previous check."""
 
@@ -127,7 +131,8 @@ class StallGate:
     def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
         """Return the partitions for which an order must be rejected.
 
-        For a resent order, `age_ns` is the time from its first sending to the resend. It counts as waiting time.
+        These are the partitions that are stalled or still recovering, or were so while the order waited. For a resent
+        order, `age_ns` is the time from its first sending to the resend. That time counts as waiting too.
         """
         since = self.delayed_since if age_ns is None else MonotonicNs((self.delayed_since or now) - age_ns)
         return self._detector.stalled_partitions(now, since)
@@ -139,7 +144,11 @@ class StallGate:
         return bool(self.closed_partitions(now))
 
     def check(self, is_input_delayed: bool, now: MonotonicNs) -> list[Message]:
-        """Return a News for each partition that has stalled or recovered. Call this every STALL_CHECK_MS."""
+        """Return a News for each partition that has stalled or recovered. Call this at each check for stalls.
+
+        `is_input_delayed` says whether input is waiting now. If none has waited since the previous check,
+        `delayed_since` is cleared.
+        """
         if not self._was_delayed:
             self.delayed_since = None
         self._was_delayed = is_input_delayed
@@ -161,11 +170,14 @@ class CutOffDetector:
         self._timeout_ms = timeout_ms
         self._blocked_ms = 0
 
-    def check(self, is_waiting: bool, has_progressed: bool) -> bool:
-        """Return whether output has waited for too long without any progress. Call this every STALL_CHECK_MS."""
-        # Count checks rather than elapsed time. A gateway that was suspended would otherwise time out at once, before
-        # it had read the acknowledgements that wait for it.
-        self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if is_waiting and not has_progressed else 0
+    def check(self, is_waiting: bool, has_progressed: bool, interval_ms: int) -> bool:
+        """Return whether output has waited for too long without any progress.
+
+        `interval_ms` is the time that the caller has planned between the previous check and this one.
+        """
+        # Add up the planned intervals rather than the elapsed time. A gateway that was suspended would otherwise time
+        # out at once, before it had read the acknowledgements that wait for it.
+        self._blocked_ms = self._blocked_ms + interval_ms if is_waiting and not has_progressed else 0
         return self._blocked_ms >= self._timeout_ms
 
 
@@ -195,10 +207,15 @@ def admit(
     echo_tags: Collection[bytes] = (),
     delay: Delay = _NO_DELAY,
 ) -> tuple[RoutedRequest | SessionReject, bool]:
-    """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
+    """Apply the admission checks to a message, and convert it.
 
-    `resend_end` is the last MsgSeqNum that the member was asked to resend. An order or replace is rejected if it is for
-    a partition in `stalled`, or older than the session's `stale_after_s`. `echo_tags` are the extra tags that an order
+    Return a pair. Its first item is the record with its partitions, or a session reject. Its second item says whether
+    to log the client out for too many throttle breaches.
+
+    An order or replace fails admission if it is throttled, if it is for a partition in `stalled`, or if it has become
+    older than the session's `stale_after_s`. Its record then makes the matcher reject it.
+
+    `resend_end` is the last MsgSeqNum that the member was asked to resend. `echo_tags` are the extra tags that an order
     or replace may carry, and that its reports echo.
     """
     verdict = Verdict.ADMITTED
@@ -224,11 +241,11 @@ def admit(
             reject_reason = RejectReason.STALE_ORDER
         outcome = converter.convert_slow_path(home, message, entry.stale_after_s, reject_reason, route, echo_tags)
         if isinstance(outcome, SessionReject):
-            return outcome, False
+            return outcome, must_log_out
         partition, payload = outcome
         request = (partition,), payload
     if isinstance(request, SessionReject):
-        return request, False
+        return request, must_log_out
     if route and (routing_reject := converter.validate_routing(message.fields)):
         return routing_reject, must_log_out
     return request, must_log_out
@@ -243,10 +260,10 @@ def find_resend_age(message: ApplicationMessage) -> int | None:
 
 
 def _has_gone_stale(entry: Session, message: ApplicationMessage, delay_ns: int) -> bool:
-    """Return whether an order became older than `stale_after_s` during the `delay_ns` since it was sent.
+    """Return whether an order's age has passed `stale_after_s` during the `delay_ns` since it was sent.
 
-    The result is False for a resend that was already too old when the client resent it. The matcher rejects such a
-    resend itself.
+    The age of a resend counts from its first sending. The result is False for a resend that was already too old when
+    the client resent it, because the matcher makes that check. It is always False if `stale_after_s` is 0.
     """
     age_ns = find_resend_age(message) or 0
     return entry.stale_after_s > 0 and age_ns <= entry.stale_after_s * SECOND_NS < age_ns + delay_ns

@@ -126,8 +126,11 @@ class OrderEntryApplication:
         """Return the age of the oldest input that waits because the gateway is busy, or 0."""
         return max((handler.measure_wait_ns(now) for handler in self.handlers.values()), default=0)
 
-    def check_stalls(self, cut_off: CutOffDetector, now: Instant) -> None:
-        """Notify clients of stalls, and disconnect them if the gateway is cut off. Call this every STALL_CHECK_MS."""
+    def check_stalls(self, cut_off: CutOffDetector, interval_ms: int, now: Instant) -> None:
+        """Notify clients of stalls, and check their input queues. Call this every `interval_ms`.
+
+        If `cut_off` finds that no session journal can be written, disconnect the clients whose output waits for one.
+        """
         for handler in list(self.handlers.values()):
             handler.announce_stalls(now)
             handler.check_queue(now)
@@ -137,14 +140,14 @@ class OrderEntryApplication:
         waiting = [owned for owned in sessions if owned.active and owned.is_awaiting_journal]
         before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
         has_progressed = any(end > before.get(name, end) for name, end in self._journal_ends.items())
-        if cut_off.check(bool(waiting), has_progressed):
+        if cut_off.check(bool(waiting), has_progressed, interval_ms):
             for owned in waiting:
                 log.error("client disconnected because its session's journal cannot be written", session=owned.name)
                 owned.connection.abort()
 
 
 class _Staged(msgspec.Struct, gc=False):
-    """The requests of one read for one partition, and how many of them are mass requests."""
+    """The requests from one socket read that go to one partition. `mass_requests` counts the mass requests in them."""
 
     first: ApplicationMessage
     last: ApplicationMessage
@@ -235,8 +238,8 @@ class OrderEntryHandler(SessionHandler):
                 for tag, value in defaults:
                     message.fields.setdefault(tag, value)
             outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
-            # Convert directly if no admission check can fail. The exact type test leaves out the subclass
-            # SlowPathRequest, whose extra fields only `admit` handles.
+            # Convert directly if no admission check can fail. Test with `type`, not `isinstance`, to leave out the
+            # subclasses SlowPathRequest and RoutedMessage. Only `admit` handles their extra FIX fields.
             if is_plain and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:
                 outcome = convert(home, message)
             else:
@@ -303,15 +306,18 @@ class OrderEntryHandler(SessionHandler):
         self._gate.on_input_delayed(since)
 
     def measure_wait_ns(self, now: MonotonicNs) -> int:
-        """Return about how long the session's next message has waited for a turn, or 0."""
+        """Estimate how long the session's next message has waited because the gateway is busy.
+
+        Return 0 if no input waits, or if the input is paused for another reason.
+        """
         connection = self._owned.connection
         return now - (self._gate.delayed_since or now) if connection.is_waiting_for_turn else 0
 
     def check_queue(self, now: Instant) -> None:
-        """Update the input pauses, and log out a client whose input has been queued for more than LONGEST_QUEUE_S.
+        """Pause or resume the input as needed, and log the client out if its input has been queued for too long.
 
-        The Logout applies only if the queue is so long that the socket is not being read. The gateway then cannot see
-        whether the client has died.
+        The Logout has two conditions. Input has waited for more than LONGEST_QUEUE_S, and so much is queued that the
+        socket is no longer read. The gateway then cannot see whether the client has died.
         """
         owned, waited_ns = self._owned, now.monotonic - (self._gate.delayed_since or now.monotonic)
         if not owned.active or not owned.fix.established:
@@ -334,7 +340,7 @@ class OrderEntryHandler(SessionHandler):
             connection.resume_processing(PauseReason.MASS_REQUESTS)
 
     def announce_stalls(self, now: Instant) -> None:
-        """Announce partitions that have stalled or recovered. Call this every STALL_CHECK_MS."""
+        """Announce partitions that have stalled or recovered. Call this at each check for stalls."""
         owned = self._owned
         if not owned.active or not owned.fix.established:
             return

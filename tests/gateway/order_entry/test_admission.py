@@ -40,6 +40,16 @@ def test_throttled_order_keeps_its_poss_resend_flag() -> None:
     ]
 
 
+def test_last_breach_logs_out_even_if_the_order_also_gets_a_session_reject() -> None:
+    throttle = Throttle(GatewayLimits(throttle_orders=1, throttle_burst=1, throttle_breaches=1))
+    converter, session = RequestConverter({"sym-1": Reference(ALFA=(1, 2, 1, 0))}), session_set("CL1").session
+    fields = FIELDS["D"] | {"11": "A" * 1_000}
+    order = ApplicationMessage(5, b"D", {tag.encode(): value.encode() for tag, value in fields.items()}, 7)
+    results = [admit(converter, session, throttle, order, 0, 0) for _ in range(3)]
+    assert [type(outcome) for outcome, _ in results] == [SessionReject] * 3
+    assert [must_log_out for _, must_log_out in results] == [False, False, True]
+
+
 @pytest.mark.parametrize(
     ("rules", "schema"), [(Rules.RELEASE_1_4, InvalidReplace), (Rules.RELEASE_1_5, RefusedReplace)]
 )

@@ -41,6 +41,12 @@ def test_gate_reopens_for_a_member_that_always_has_a_queue() -> None:
 
 def test_gateway_is_cut_off_only_while_no_journal_makes_progress() -> None:
     detector = CutOffDetector(750)
-    assert [detector.check(False, False) for _ in range(4)] == [False] * 4
+    assert [detector.check(False, False, 250) for _ in range(4)] == [False] * 4
     progress = (False, False, True, False, False, False)
-    assert [detector.check(True, has_progressed) for has_progressed in progress] == [False] * 5 + [True]
+    assert [detector.check(True, has_progressed, 250) for has_progressed in progress] == [False] * 5 + [True]
+
+
+def test_more_frequent_checks_do_not_cut_a_gateway_off_sooner() -> None:
+    """The gateway checks more often while the ledger may be behind."""
+    detector = CutOffDetector(750)
+    assert [detector.check(True, False, 100) for _ in range(8)] == [False] * 7 + [True]

@@ -94,7 +94,7 @@ async def test_orders_of_a_client_that_has_timed_out_are_canceled_although_its_j
         await until(lambda: running.fix().progress.is_closing)
 
         for _ in range(2):  # the first check only notes where the journals stand
-            running.gateway.order_entry.check_stalls(CutOffDetector(1), instant())
+            running.gateway.order_entry.check_stalls(CutOffDetector(1), 250, instant())
         assert running.session().connection is None
         link.is_up.set()
         await running.released()

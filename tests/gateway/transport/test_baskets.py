@@ -102,7 +102,7 @@ async def test_unread_mass_requests_are_bounded() -> None:
         client = await log_on_and_fill_output(running)
 
         def is_paused() -> bool:
-            running.gateway.order_entry.check_stalls(CutOffDetector(6_000), instant())
+            running.gateway.order_entry.check_stalls(CutOffDetector(6_000), 250, instant())
             return running.connection().held_input.is_paused
 
         names = await write(running, client, mass_cancel, 19)

@@ -206,7 +206,7 @@ async def test_long_and_old_queue_ends_the_session(monkeypatch: pytest.MonkeyPat
         acme = await running.logged_on()
         await flood(acme, 3_000)
         await until(lambda: running.connection().held_input.since and running.connection().is_socket_paused)
-        running.gateway.order_entry.check_stalls(CutOffDetector(6_000), instant())
+        running.gateway.order_entry.check_stalls(CutOffDetector(6_000), 250, instant())
         assert values(await acme.until("35=5|"), 58)[-1].startswith("QUEUE_TOO_LONG: ")
 
 
