@@ -85,8 +85,8 @@ class _TlsSocket(MeteredSocket):
         self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
 
     def on_closed(self) -> None:
-        # If the socket closed before the FixConnection was given a transport, no transport will report the loss to the
-        # connection. Report it here.
+        # Normally the transport calls `connection_lost`. If the socket closed before the FixConnection was given a
+        # transport, that does not happen, so call it here.
         if self._connection.transport is None:
             self._connection.connection_lost(None)
 
@@ -152,7 +152,7 @@ class Acceptor:
         self._message_log = message_log
         self._is_withdrawn = False
         self._second = 0
-        self._recent_connections: Counter[str] = Counter()
+        self._recent_connections: Counter[str | int] = Counter()
         """Connections accepted in the current second, by source address."""
         self._pending: ConnectionsByAddress[FixConnection] = ConnectionsByAddress()
         """The connections that have not authenticated."""
@@ -224,7 +224,9 @@ class Acceptor:
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead.
 
-        If the connection exceeds a limit, one unauthenticated connection is evicted to make room. The new connection is
+        It is aborted if the port is withdrawn, or if its address exceeds `connections_per_s`.
+
+        If it exceeds another limit, one unauthenticated connection is evicted to make room. The new connection is
         itself evicted only if all the others have authenticated.
         """
         peer = transport.get_extra_info("peername")
@@ -270,7 +272,11 @@ class Acceptor:
             self._all_closed.set()
 
     def is_full(self) -> bool:
-        """Return whether a new connection would be closed, because a limit is reached and none can be evicted."""
+        """Return whether the port has no room for a new connection.
+
+        That is so if it has reached its connection limit or is short of file descriptors, and all its connections have
+        authenticated. Those are never evicted. A closed port does not count as full.
+        """
         if not self.listening or self._pending:
             return False
         return len(self.connections) >= self._limits.connections or lacks_descriptors()
@@ -288,5 +294,6 @@ class Acceptor:
         if second > self._second:
             self._second = second
             self._recent_connections.clear()
-        self._recent_connections[address] += 1
-        return self._recent_connections[address] > self._limits.connections_per_s
+        site = site_of(address)
+        self._recent_connections[site] += 1
+        return self._recent_connections[site] > self._limits.connections_per_s

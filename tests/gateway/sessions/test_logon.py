@@ -10,7 +10,7 @@ from gateway.sessions.handler import SessionHandler
 from gateway.sessions.owned_session import OwnedSession
 from gateway.sessions.ports.logon import LogonHandler
 from gateway.transport.held_input import PauseReason
-from tests.kit.fix_client import framed, numbers, utc_now, values
+from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, Venue, blocked_password_checks, rejected_logons, venue
 from tests.kit.records import session_set
 from tests.kit.waiting import until
@@ -346,6 +346,16 @@ async def test_connection_rate_limit_does_not_affect_live_sessions() -> None:
         fast = "CONNECTING_TOO_FAST: more connections within a second than the limit `connections_per_s` (127.0.0.1)"
         await until(lambda: (None, fast) in rejected_logons(running))
         assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
+        for member in tries:
+            member.close()
+
+
+async def test_connection_rate_limit_counts_the_addresses_of_one_site_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A site is normally an IPv6 /64. Loopback has only one IPv6 address, so here all addresses are one site."""
+    monkeypatch.setattr("gateway.transport.acceptor.site_of", lambda _: "site")
+    async with venue(connections_per_s=3) as running:
+        tries = [await FixClient.connect(running.port, address=f"127.0.0.{number}") for number in range(1, 21)]
+        await until(lambda: any(reason.startswith("CONNECTING_TOO_FAST") for _, reason in rejected_logons(running)))
         for member in tries:
             member.close()
 
