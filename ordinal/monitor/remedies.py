@@ -33,7 +33,7 @@ REMEDIES: Mapping[str, str] = {
     Code.SCRUB_STOPPED: "restart the process",
     Code.RETENTION_FAILING: f"{_FIX}, or the disk will fill",
     Code.INDEX_FAILING: f"{_FIX}; the process keeps trying",
-    Code.DECODER_STOPPED: "quarantine the record, or fix the error (docs/venue/decoders.md, Poison records)",
+    Code.DECODER_STOPPED: "do what that reason says; for a crash, see docs/venue/decoders.md, Poison records",
     Code.CHECKPOINTS_FAILING: f"{_FIX}, or restarts will get slower",
     Code.REPLICAS_DIFFER: _COMPARE,
     Code.AUDIT_MISMATCH: _COMPARE,

@@ -119,8 +119,13 @@ def _summarize_causes(status: VenueStatus, rows: int) -> list[str]:
 
 def _describe_cause(cause: Cause, status: VenueStatus) -> Iterator[str]:
     """Yield the lines for a cause: its check and code as in the alert, its reason, and its remedy."""
-    # A monitor of release 1.5 has reasons only in its checks.
-    checks = (it for it in status.health.checks if it.name == cause.check or it.reason.startswith(f"{cause.check} "))
+    # A monitor of release 1.5 has reasons only in its checks. A cause can name a check, a pair of replicas such as
+    # `matcher:sym-1`, whose checks are `matcher:sym-1:a` and `matcher:sym-1:b`, or a process that a reason begins with.
+    checks = (
+        check
+        for check in status.health.checks
+        if cause.check in (check.name, check.name.rpartition(":")[0]) or check.reason.startswith(f"{cause.check} ")
+    )
     reason = cause.reason or next((check.reason for check in checks if check.reason), "see --all")
     yield f"  {cause.check} reports {cause.code}: {reason}"
     for process in status.processes:

@@ -4,6 +4,7 @@ import math
 from io import StringIO
 from typing import Any
 
+import pytest
 from msgspec.structs import asdict
 from rich.console import Console
 
@@ -163,12 +164,19 @@ def test_every_fault_at_once_fits_on_one_screen() -> None:
     assert (lines[3].split(",")[0], lines[3][-11:]) == ("  also: sequencer reports SERVICE_FAILED", "and 43 more")
 
 
-def test_cause_from_a_monitor_of_release_1_5_takes_its_reason_from_the_checks() -> None:
-    check = Check(
-        "matcher:sym-1:a", connected=False, caught_up=False, current=False, age_s=0, reason="matcher-a is not running"
-    )
-    health = Health("degraded", (check,), causes=(Cause("matcher-a", "PROCESS_DOWN"),))
-    assert show(build_status(health=health))[1] == "  matcher-a reports PROCESS_DOWN: matcher-a is not running"
+@pytest.mark.parametrize(
+    ("subject", "code", "reason"),
+    [
+        ("matcher-a", "PROCESS_DOWN", "matcher-a is not running"),
+        ("matcher:sym-1", "DECODER_STOPPED", "installed version 18 is not active, 17 is"),
+    ],
+)
+def test_cause_from_a_monitor_of_release_1_5_takes_its_reason_from_the_checks(
+    subject: str, code: str, reason: str
+) -> None:
+    check = Check("matcher:sym-1:a", connected=False, caught_up=False, current=False, age_s=0, reason=reason)
+    health = Health("degraded", (check,), causes=(Cause(subject, code),))
+    assert show(build_status(health=health))[1] == f"  {subject} reports {code}: {reason}"
 
 
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
