@@ -54,10 +54,10 @@ after a semicolon counts as a new cell, because some locales use the semicolon a
 
 
 def describe_payload(payload: bytes) -> tuple[str, dict[str, object]]:
-    """Return the kind's name and the fields by name, with bytes in hex.
+    """Return the kind's name and the fields by name. Bytes are shown in hex, except that FIX is shown as text.
 
-    An unknown or malformed payload has the kind `unreadable` and is shown in hex. The `request` of a PossDupRequest and
-    the `record` of a Projected are decoded too, and start with their `kind`.
+    Secrets are replaced by HIDDEN. An unknown or malformed payload has the kind `unreadable` and is shown in hex. The
+    `request` of a PossDupRequest and the `record` of a Projected are decoded too, and start with their `kind`.
     """
     if not payload:
         return "tick", {}
@@ -162,7 +162,7 @@ def escape_cell(text: str) -> str:
 
 
 def escape_formulas(text: str) -> str:
-    """Put an apostrophe before each possible formula in a CSV cell that has no control characters."""
+    """Put an apostrophe before each possible formula in a CSV cell. The text must have no control characters."""
     return _FORMULA_START.sub(r"\1'", text)
 
 

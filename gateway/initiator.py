@@ -123,7 +123,9 @@ class Initiator:
         return self._session.send_stored(msg_type, body, _now())
 
     def send_transient(self, msg_type: bytes, body: bytes) -> int | None:
-        """Write a message at once, and never resend it. Return its MsgSeqNum, or None if not logged on.
+        """Write a message at once, and never resend it.
+
+        Return its MsgSeqNum. If the session is not logged on or the socket is closing, write nothing and return None.
 
         The message is written before the handler has seen its MsgSeqNum. So use this only if the handler neither stores
         the sequence numbers nor awaits anything. There is no flow control: the caller must limit how much it sends to a
@@ -179,7 +181,10 @@ class Initiator:
             events = self._process(data)
 
     async def _read(self, reader: asyncio.StreamReader) -> bytes | None:
-        """Wait for input, output or the session's next deadline. Return any input, or None at the end of the stream."""
+        """Wait until input arrives, output is queued, or the session's next deadline passes.
+
+        Return the input, which is empty in the last two cases. Return None at the end of the stream.
+        """
         timeout_s = ((self._session.next_deadline or 0) - _now().monotonic) / SECOND_NS
         reading = self._reading = asyncio.timeout(0 if self._has_output else timeout_s)
         try:

@@ -12,8 +12,8 @@ class GatewayLimits(Limits):
     unsettled_seq_nums: int = 10_000
     """Maximum outbound messages whose journal records are not yet durable. Further reports wait for the disk.
 
-    If a crash loses both the gateway and the end of the journal, the next gateway skips this many sequence numbers,
-    because any of them may have been used.
+    The end of the journal may be lost when a gateway fails. The session's next gateway then skips this many sequence
+    numbers, plus one, because any of them may have been used.
     """
 
     connections: int = 1_000
@@ -23,16 +23,23 @@ class GatewayLimits(Limits):
     """
 
     pending_connections: int = 500
-    """Maximum unauthenticated connections per address and port. One more closes the oldest, which is logged."""
+    """Maximum unauthenticated connections per address and port. With one more, the oldest is closed and logged."""
 
     connections_per_s: int = 1_000
     """Maximum new connections per address per second. Further ones are closed immediately and logged."""
 
     failed_logons: int = 30
-    """Maximum wrong passwords per address and session in a minute. Further ones are not checked."""
+    """Maximum wrong passwords per address and session in a minute.
+
+    Further Logons are closed without a password check. The exception is an address that has sent the valid password
+    before: it can still log on.
+    """
 
     credential_queue: int = 500
-    """Maximum sessions undergoing or awaiting a password check. Further ones are closed and logged, and may retry."""
+    """Maximum sessions with a running or queued password check.
+
+    At the limit, a further Logon is logged and its connection is closed. The client may retry.
+    """
 
     outbound_bytes: int = 4_194_304
     """Maximum output buffered for a slow peer. Above this, the gateway stops reading the peer's input."""
@@ -52,7 +59,7 @@ class GatewayLimits(Limits):
     throttle_breaches: int = 1_000
     """Maximum orders that may be rejected as THROTTLED before the session is logged out.
 
-    The count restarts after a `throttle_window_ms` without such a reject.
+    The count restarts once `throttle_window_ms` has passed without such a reject.
     """
 
     messages_per_s: int = 5_000
@@ -68,7 +75,7 @@ class GatewayLimits(Limits):
     """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""
 
     cpus_awake_ms: int = 0
-    """Time after the last order for which all the host's CPUs are kept awake. A value below 100 disables this."""
+    """How long all the host's CPUs are kept awake after the last order. A value below 100 disables this."""
 
 
 DEFAULT_GATEWAY_LIMITS = GatewayLimits()

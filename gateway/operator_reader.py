@@ -90,7 +90,7 @@ class OperatorReader:
 
     @property
     def stall_timeout_ms(self) -> int | None:
-        """The limit `stall_timeout_ms`, or None if it was not published."""
+        """The limit `stall_timeout_ms` from the partition's reference data, or None if it is not there."""
         limit = self.state.limits.get(reference_data.STALL_TIMEOUT_MS)
         return None if limit is None else limit.value
 

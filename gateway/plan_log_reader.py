@@ -30,9 +30,10 @@ class PlanLogReader:
         return self._state.safe_mode is not None
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Note where the plan log ends. `on_change` is not called until it has been read that far.
+        """Note where the plan log ends.
 
-        An earlier state could still contain a token that has since been revoked.
+        The first call of `on_change` waits until the log has been read that far. An earlier state could still contain a
+        token that has since been revoked.
         """
         self._initial_end = ends.get(plans.STREAM, 0)
         self._report(has_changed=False)

@@ -6,8 +6,11 @@ because an engine fails over only when it is disconnected.
 
 So the gateway *withdraws* its ports: it disconnects its clients, and turns new ones away. It does so only if it has
 fallen behind *and* its link is congested. Neither is enough alone: a gateway also falls behind when the whole venue
-does, and a gateway on a slow link may still keep up. Once the gateway keeps up again, it accepts clients again, because
-some clients may have no other gateway left.
+does, and a gateway on a slow link may still keep up. The gateway stays in service if the cluster needs its node for a
+quorum.
+
+Once the gateway keeps up again, it accepts clients again, even if the link is still congested. Some clients may have no
+other gateway left.
 """
 
 import asyncio
@@ -21,14 +24,17 @@ from gateway.transport.acceptor import Acceptor
 
 _CHECK_S = 1.0
 _CALM_CHECKS = 10
-"""The number of consecutive healthy checks after which clients are accepted again."""
+"""The number of consecutive checks that must find no reason to withdraw before clients are accepted again."""
 log = logger()
 
 
 async def withdraw_while_congested(
     config: ProcessConfig, acceptors: Collection[Acceptor], find_problem: Callable[[], str]
 ) -> None:
-    """Withdraw and restore the ports of `acceptors`, until cancelled. `find_problem` says why the gateway is behind."""
+    """Withdraw and restore the ports of `acceptors`, until cancelled.
+
+    `find_problem` returns why the gateway is behind, or an empty string if it keeps up.
+    """
     calm_checks = _CALM_CHECKS
     while acceptors:
         await asyncio.sleep(_CHECK_S)

@@ -50,7 +50,11 @@ class Decisions(NamedTuple):
         return next((entry.version for entry in reversed(self.version_ranges) if entry.first <= position), None)
 
     def could_reach(self, version: str, end: int) -> bool:
-        """Return whether `version` could have applied the input up to `end` before another version replaced it."""
+        """Return whether `version` could have applied the input up to `end` before another version replaced it.
+
+        This is always true for the most recently activated version, and for any version if there has been no
+        activation.
+        """
         ranges = self.version_ranges
         if not ranges or ranges[-1].version == version:
             return True

@@ -1,7 +1,8 @@
 """The contract of a decoder: its methods, the parts of its state, and its declaration (architecture, decoders).
 
 A snapshot consists of named parts. Append-only state, such as past trades, can be split into parts that never change
-once they are full. Each of these is encoded and published only once, and later snapshots refer to it.
+once they are full. Later snapshots refer to the stored copy of such a part. It is written again only in an occasional
+full snapshot, so that retention can remove the old copy.
 
 Hosting, access, config checks, audit and monitoring are derived from the declaration, a `DecoderSpec`.
 """
@@ -85,11 +86,11 @@ class Decoder(Protocol):
     ) -> Outputs:
         """Return the output for a quarantined record: usually only a reject to its sender.
 
-        This is called instead of `apply`. It must not raise, so it should avoid the code that the record may crash. It
-        may change the state for only two reasons:
+        This is called instead of `apply`. It must not raise, so it should avoid any code that might fail on this
+        record. It may change the state for only two reasons:
 
         - To record the reject, for example by counting it.
-        - To stop using state that is wrong without the record. A matcher does this with a credit budget.
+        - To stop using state that is wrong because the record was skipped. A matcher does this with a credit budget.
         """
 
     def snapshot(self) -> Iterator[Part]:

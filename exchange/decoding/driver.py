@@ -48,15 +48,18 @@ class DecoderDriver:
     - `interval_ms` is the delivery interval of the input, or 0 for none.
     - `on_progress` is called a few times per second while records are applied, even if the event loop is blocked.
 
-    Retention cannot remove records that a replica's checkpoints still need, so an idle replica must not hold it back:
+    Retention cannot remove records that a replica's checkpoints still need. Two measures keep an idle replica from
+    holding retention back:
 
     - The streams for which `has_ticks` is true advance the checkpoint schedule, even if the decoder does not read them.
-    - An unchanged snapshot part is written again at least every `history_s`, so that its old copy can be removed.
+    - An unchanged snapshot part is written again about every `history_s` seconds or sooner, so that its old copy can be
+      removed.
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles. The replica also stops if
-    the operator interrupts a record that takes too long, and then calls `on_interrupted`. Any other exception also
-    stops only this replica, until its process is restarted.
+    the operator interrupts a record that takes too long, and then calls `on_interrupted`. An error of the stream
+    client or of the log restarts the whole service. Any other exception stops only this replica, until its process is
+    restarted.
     """
 
     def __init__(
@@ -210,7 +213,10 @@ class DecoderDriver:
             self.fail(error)
 
     def find_record(self) -> RecordInProgress | None:
-        """Return the record that is being applied, unless it is quarantined. Another thread may call this."""
+        """Return the record that is being applied, or None if there is none or it is quarantined.
+
+        Another thread may call this.
+        """
         if (applying := self._applying) is None:
             return None
         run, earlier_outputs = applying
@@ -311,7 +317,11 @@ class DecoderDriver:
             writer.stage(output.payloads)
 
     def is_affected_by(self, decision: PairDecision) -> bool:
-        """Whether an operator decision made after start-up affects this replica."""
+        """Whether an operator decision made after start-up affects this replica.
+
+        The decision must name this replica's decoder kind and partition. A quarantine counts only if the replica has
+        yet to apply the quarantined record.
+        """
         if (decision.decoder, decision.partition) != (self.decoder.kind, self.partition):
             return False
         return not isinstance(decision, PositionQuarantined) or decision.position >= self._runner.applied

@@ -54,7 +54,11 @@ class CutSchedule:
         self._next_time: UtcNs = 0
 
     def due(self, position: Position, sequencing_time: LogTimeNs) -> bool:
-        """Whether to cut before the run at `position` is applied. Called for every run of input or of ticks."""
+        """Return whether to cut before the run at `position` is applied.
+
+        Call this once for every run of input or of ticks. The first call only starts the schedule, and returns False. A
+        cut is also due if the time has stepped back into an earlier interval.
+        """
         if position < self._next_position and 0 < self._next_time - sequencing_time <= self._interval_ns:
             return False
         is_first = self._next_position == 0
@@ -125,7 +129,7 @@ class Runner:
         self.outputs, self._collected = [], {}
 
     def cut_at(self, position: Position) -> Cut:
-        """Return the cut at `position`. All earlier input must have been received."""
+        """Return the cut at `position`. All earlier input must have been received, and no later input."""
         self._collect()
         emitted = dict(self.emitted)
         for destination, payloads in self._collected.items():

@@ -19,7 +19,10 @@ PAGE = 512
 """Entries per snapshot page. Changing it changes the snapshot format."""
 
 TradeKey = tuple[int, int]
-"""The key of a trade: the position of the record that caused it, and its number. A later trade has a higher key."""
+"""The key of a trade: the position of its cause, and the trade's number among the trades with that cause.
+
+A later trade has a higher key.
+"""
 
 
 class TradePage(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -64,7 +67,10 @@ class TradeWindow:
         self._on_drop = on_drop
         self.limit = REMEMBERED_TRADES
         self._earliest_start = 0
-        """The index of the window's first entry when the limit last changed. A higher limit adds no earlier entries."""
+        """The lowest index at which the window may start: its start just before the limit last changed.
+
+        This keeps a higher limit from bringing back earlier entries.
+        """
         self._first_page = 0
         self._pages: list[bytes] = []
         self._unpaged = TradePage()
@@ -81,7 +87,7 @@ class TradeWindow:
             self._drop_pages()
 
     def set_limit(self, limit: int) -> None:
-        """Change the size of the window. A higher limit does not bring back entries that have left it."""
+        """Change the size of the window. A higher limit does not bring back entries that are already outside it."""
         self._earliest_start, self.limit = self._start, limit
         self._drop_pages()
 
@@ -91,7 +97,7 @@ class TradeWindow:
         return self._key_at(self._start - 1) if self._start else None
 
     def find(self, key: TradeKey) -> bytes | None:
-        """Return the entry with a key, or None if it is not in the window."""
+        """Return the entry that has this key, or None if there is none in the window."""
         index = bisect_left(range(self._end), key, self._start, key=self._key_at)
         return self._entry_at(index) if index < self._end and self._key_at(index) == key else None
 

@@ -1,1 +1,1 @@
-"""Runs roles as operating system processes: config, logging, status socket and signals."""
+"""What a process needs to run its roles: its config, its services, and the choice of engine and of decoders."""

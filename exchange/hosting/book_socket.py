@@ -3,7 +3,8 @@
 The socket is `<data>/run/<process>.<partition>.sock`, mode 0600. A client sends a symbol in one write, and reads a
 PresentBook as JSON until EOF. The reply is empty if the replica cannot answer now.
 
-Market data cannot replace this socket, because it is optional, and must not reveal hidden quantity or stop orders.
+Market data cannot replace this socket. A venue may run without market data, and market data must not reveal hidden
+quantity or stop orders.
 """
 
 import asyncio
@@ -41,7 +42,7 @@ _PART = "book"
 
 
 class PriceLevel(Struct, frozen=True):
-    """One price level: price and total quantity as decimal text, and the number of orders."""
+    """One price level: its price and displayed quantity as decimal text, and the number of its orders."""
 
     price: str
     quantity: str
@@ -49,11 +50,11 @@ class PriceLevel(Struct, frozen=True):
 
 
 class BookView(Struct, frozen=True, omit_defaults=True):
-    """The book after all records below `position`, best prices first. This is the `--json` output.
+    """The book after all records below `position`, best prices first. This is the `--json` output of `ordinal book`.
 
     The levels have only displayed quantity, as in market data. `hidden_bids` and `hidden_asks` are the total hidden
-    quantity of each side's icebergs. `waiting` counts the live orders outside the book, such as stops. `phase` is set
-    only during an auction, or while the market is closed.
+    quantity of each side's icebergs, or None if there is none. `waiting` counts the live orders outside the book, such
+    as stops. `phase` is set only during an auction, or while the market is closed.
     """
 
     symbol: str
@@ -151,8 +152,8 @@ class _BookServer:
     async def _encode_book(self, symbol: str) -> bytes:
         driver = self._driver
         epoch = self._client.epoch(driver.partition)
-        # Reply with nothing unless the replica is connected and has finished its replay. After a sequencer restart, the
-        # book may still include orders that the crash has lost, until the replica has subscribed again.
+        # Send a book only if the replica is connected, is not stopped, and has finished its replay. A disconnected
+        # replica may have missed a crash of the sequencer, so its book may include orders that the crash has lost.
         if epoch is None or not self._client.connected or driver.live_end(trade_tape.STREAM) is None:
             return b""
         instrument = cast("Matcher", driver.decoder).instruments.get(symbol)

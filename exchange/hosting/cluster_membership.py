@@ -1,6 +1,6 @@
 """Finds out which NATS servers hold a venue's logs, from a server's store or from the running servers.
 
-A server's identity is its name. Raft groups list their servers by an ID that is derived from it.
+A server's identity is its name. Raft groups list each server by an ID that is derived from that name.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -26,14 +26,14 @@ from exchange.streams.jetstream.subjects import Subjects
 
 _ID_DIGITS, _ID_LENGTH = string.digits + string.ascii_uppercase + string.ascii_lowercase, 8
 _META_GROUP = "_meta_"
-"""The Raft group of all servers of a cluster, which assigns the logs to them."""
+"""The Raft group that all servers of a cluster belong to. This group assigns the logs to servers."""
 _VENUE = "ordinal.venue"
 _TIMEOUT_S = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The servers of a venue's logs. `servers` and `log_servers` are results of `derive_server_id`."""
+    """The NATS servers that hold a venue's logs. `servers` and `log_servers` have IDs from `derive_server_id`."""
 
     replicas: int
     """The lowest replication factor among the venue's logs."""
@@ -42,7 +42,7 @@ class Membership:
     log_servers: frozenset[str]
     """The servers that are known to have been assigned a copy of a log."""
     is_complete: bool
-    """False while a restore is filling the logs, or after it was interrupted."""
+    """False while a restore or a move is filling the logs, or after one was interrupted."""
 
 
 class _LogConfig(msgspec.Struct):
@@ -67,7 +67,7 @@ def _build_membership(logs: list[_LogConfig], servers: Iterable[str], log_server
 def read_memberships(store: Path) -> dict[str, Membership]:
     """Return the membership of each venue that has a log in a server's store, by the venue's name.
 
-    The server may be running. A file that cannot be read is skipped, because the server reports a damaged store.
+    The server may be running. A file that cannot be read is skipped. Reporting a damaged store is left to the server.
     """
     logs: dict[str, list[_LogConfig]] = {}
     for path in store.glob("jetstream/*/streams/*/meta.inf"):
@@ -126,9 +126,10 @@ class _Report(msgspec.Struct):
 
 
 async def fetch_membership(logins: Mapping[str, tuple[JetStreamAddress, str]]) -> Membership | None:
-    """Ask each server once for the membership of its logs. Return None if no responding server has a log.
+    """Ask each server once which servers hold the venue's logs. Return None if no responding server has a log.
 
-    `logins` maps each server's name to its address and the NATS user of an indexer. This works without a quorum.
+    `logins` maps each server's name to its address and the NATS user of an indexer. The servers answer even without a
+    quorum.
     """
     stores = await asyncio.gather(*(_fetch_store(server, *login) for server, login in logins.items()))
     logs: list[_Log] = []
@@ -142,7 +143,7 @@ async def fetch_membership(logins: Mapping[str, tuple[JetStreamAddress, str]]) -
 
 
 async def _fetch_store(server: str, address: JetStreamAddress, user: str) -> _Store:
-    """Return a server's report on its store, or an empty one if it does not answer or rejects the user."""
+    """Return a server's report on its store. The report is empty if the server is silent or rejects the user."""
     subjects = Subjects(address.venue)
     request = {"server_name": server, "exact_match": True, "accounts": True, "streams": True, "config": True}
     try:
@@ -155,7 +156,7 @@ async def _fetch_store(server: str, address: JetStreamAddress, user: str) -> _St
 
 
 async def accepts_user(address: JetStreamAddress, user: str) -> bool:
-    """Return whether any of the servers answers, and has this user in its config."""
+    """Return whether a login as `user` succeeds on any of the servers."""
     try:
         async with _log_in(address, user):
             return True

@@ -1,7 +1,7 @@
 """Moves a venue from or to a cluster: implements `LogSource` and `LogCopy` for JetStream (decision 275).
 
 No node can start without the log of the command partition, so that log decides where the venue can run. In the source,
-a move retires that log before the other logs. In the copy, it opens that log after the others.
+a move retires that log first. In the copy, it marks that log as complete last.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -75,7 +75,7 @@ class ClusterSource:
 
 
 class ClusterCopy:
-    """The logs that a move creates as the NATS user `user`. `LogCopy` documents the methods."""
+    """The logs that a move creates in a cluster. `user` is the NATS login. `LogCopy` documents the methods."""
 
     def __init__(self, address: JetStreamAddress, user: str, record_bytes: int) -> None:
         self._address = replace(address, is_moving=True)
@@ -114,18 +114,21 @@ class ClusterCopy:
         return note
 
     def find_log(self) -> str:
-        """Return the name of any log that already exists in this cluster generation, or ""."""
+        """Return the name of a log that already exists in this cluster generation, or "" if there is none."""
         found = [name for name, info in self._run(LogRestorer.find_logs).items() if info is not None]
         return f"JetStream stream {Subjects(self._address.venue).log_name(found[0])}" if found else ""
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note in the metadata of the command partition's log. The first call creates that log."""
+        """Store the note in the metadata of the command partition's log. For a new copy, this creates that log."""
         action, marks = "UPDATE" if self._marks else "CREATE", _build_marks(note)
         self._change(lambda restorer: restorer.mark(action, COMMAND, marks))
         self._marks = marks
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
-        """Delete and recreate the logs. The command partition's log is kept, because it holds the note."""
+        """Delete and recreate the logs, except the command partition's, which holds the note.
+
+        Then store what `removed` has for each partition: its state at its floor, and the records kept below that.
+        """
 
         async def create(restorer: LogRestorer) -> None:
             existing = await restorer.find_logs()

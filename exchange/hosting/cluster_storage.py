@@ -60,11 +60,11 @@ async def save_logs(
     progress: Progress = ignore_progress,
     previous: Path | None = None,
 ) -> list[Path]:
-    """Write the logs of the address's partitions into a backup. No record is saved without its cause.
+    """Write the logs of the address's partitions into a backup. If a record is saved, so is its cause.
 
     Messages that the backup `previous` already has are not fetched again. Return the files of `previous` that hold
-    them, which the caller must add to the new backup. `is_operator` and `find_input` are described in `Writers`. Raises
-    the errors of `LogSaver.save`.
+    them. The caller must add those files to the new backup. `is_operator` and `find_input` are described in `Writers`.
+    Raises the errors of `LogSaver.save`.
     """
     directory = backup / SAVED_LOGS
     directory.mkdir(mode=0o700)
@@ -142,7 +142,7 @@ async def restore_logs(
 def _record_loss(
     folds: Mapping[str, PartitionFold], loss: epochs.LossAccepted, at: LogTimeNs
 ) -> dict[str, list[Attempt]]:
-    """Return the records to append to each restored log. They state the loss (decision 85), and enter safe mode."""
+    """Return the records to append to each restored log. They state the loss (decision 85), and turn on safe mode."""
     next_id = first_unused_id(at, folds.values())
     added: dict[str, list[Attempt]] = {name: [] for name in folds}
 

@@ -1,8 +1,9 @@
 """Keeps CPUs out of sleep states while orders are arriving.
 
 An idle CPU takes tens of microseconds to wake, and under light load an order pays that at every hop. With Linux PM
-Quality of Service, a process writes its maximum wake-up latency to a device, and the limit applies while the device
-stays open (0 disables sleep states). This costs power, so it is requested only during activity.
+Quality of Service, a process writes the longest wake-up latency that it accepts to a device. The limit applies while
+the process keeps the device open. A limit of 0 disables sleep states. That costs power, so this module sets the limit
+only while orders are arriving.
 """
 
 import asyncio
@@ -47,9 +48,10 @@ class CpuLatencyGuard:
 
 
 async def keep_awake_while_busy(count: Callable[[], int], quiet_ms: int) -> None:
-    """Keep CPUs awake while `count` changes, until cancelled.
+    """Keep CPUs awake while the result of `count` keeps changing, and for `quiet_ms` afterwards.
 
-    Returns immediately if `quiet_ms` is below POLL_MS or the device is not writable (it belongs to root).
+    Runs until it is cancelled, or until the device fails. Returns immediately if `quiet_ms` is below POLL_MS, or if the
+    device is not writable. By default, only root may write to it.
     """
     if quiet_ms < POLL_MS:
         return

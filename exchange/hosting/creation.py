@@ -16,7 +16,7 @@ log = logger()
 
 
 def save_permit(directory: Path, venue_id: str) -> None:
-    """Durably write the permit for the venue with this ID to create a log in a directory. Raises OSError."""
+    """Durably write a permit, which lets the venue `venue_id` create a log in `directory`. Raises OSError."""
     DISK.make_directory(directory)
     write_file(DISK, directory / PERMIT_FILE, f"{venue_id}\n".encode())
     DISK.sync_directory(directory)

@@ -51,7 +51,11 @@ class Relay:
         return str(failed.exception()) if failed.done() else self._connection.reason
 
     async def request(self, subject: str, payload: bytes, timeout_s: float) -> bytes:
-        """Return the reply. Raises ConnectionError if there is none in time, and MessageTooLargeError."""
+        """Send a request, and return the reply.
+
+        Raises ConnectionError if the relay is not connected, or if no reply arrives in time. Raises
+        MessageTooLargeError if the request or the reply is too large.
+        """
         if self.reason:
             raise ConnectionError(self.reason)
         message = self._compress(payload)
@@ -73,7 +77,7 @@ class Relay:
         self._connection.serve(subject, respond)
 
     def _compress(self, payload: bytes) -> bytes:
-        """Return the message for a payload, or b"" if it is too large."""
+        """Return the compressed payload, or b"" if that exceeds the NATS server's `max_payload`."""
         message = zlib.compress(payload, _COMPRESSION_LEVEL)
         return message if len(message) <= self._connection.max_payload else b""
 
@@ -116,7 +120,10 @@ class Engine(Protocol):
     """
 
     def connect(self, memory: MemoryServer | None = None) -> dict[str, StreamClient]:
-        """Create a client for each partition, not yet started. `memory` reaches a sequencer in the same process."""
+        """Return the client for each partition, not yet started. Partitions may share a client.
+
+        `memory` is the in-memory server of this process's own sequencer, if it has one.
+        """
 
     def open_history(self) -> History:
         """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""

@@ -1,7 +1,7 @@
 """Moves a venue from or to one host: implements `LogSource` and `LogCopy` for the local engine (decision 275).
 
 No venue can start without the log of the command partition, so that log decides where the venue can run. In the source,
-a move retires that log before the other logs. In the copy, it opens that log after the others.
+a move retires that log first. In the copy, it marks that log as complete last.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -180,10 +180,10 @@ class LocalCopy:
         return next((str(each) for each in self._directories if has_data(self._data_dir, each)), "")
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note in the data directory, and put a marker into each other log directory that lacks one.
+        """Store the note in the data directory, and mark each other log directory as an incomplete copy.
 
-        Only the note in the data directory is kept up to date. The other markers only keep a venue from opening their
-        logs.
+        Each marker is a file with the note, but only the one in the data directory is kept up to date. The others just
+        prevent a venue from opening their logs.
         """
         # Remove the permit to create a log. Otherwise, if the copy were deleted, the venue would start with an empty
         # log.
@@ -191,7 +191,8 @@ class LocalCopy:
         save_move_marker(_locate_marker(self._data_dir), note)
         for directory in self._directories:
             if not _locate_marker(directory).exists():
-                if has_log(directory):  # the directory was added to the config after the copy began
+                # A directory that was added to the config after the copy began may already have a log.
+                if has_log(directory):
                     raise LogError(f"{directory}: has a log, which a move never overwrites; choose an empty directory")
                 save_move_marker(_locate_marker(directory), note)
 

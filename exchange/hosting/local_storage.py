@@ -87,13 +87,16 @@ def find_log_directories(data_dir: Path) -> list[Path]:
 def locate_mark(data_dir: Path, sequencer_dir: Path) -> Path:
     """Return the path of a sequencer's `DurableMark`, the file that says how far its log was durable.
 
-    The files of all sequencers are in `data_dir`, so that they survive the loss of a sequencer's own disk.
+    The marks of all sequencers are in `data_dir`, so that they survive the loss of a sequencer's own disk.
     """
     return data_dir / (MARK_FILE if sequencer_dir == data_dir else f"{MARK_FILE}-{sequencer_dir.name}")
 
 
 def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> DurableMark | None:
-    """Return a sequencer's `DurableMark`, or None. Release 1.3 kept it in `sequencer_dir`. Raises OSError."""
+    """Return a sequencer's `DurableMark`, or None. Raises OSError.
+
+    If `data_dir` has no mark for the sequencer, look in `sequencer_dir`, where release 1.3 writes it.
+    """
     return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
 
 
@@ -147,10 +150,10 @@ def read_stored_id(data_dir: Path) -> str:
 
 
 def explain_other_log(data_dir: Path, venue_id: str) -> str:
-    """Return why the command partition's log belongs to a venue other than `venue_id`, or "". Raises OSError.
+    """Return an error message if the command partition's log is not that of the venue `venue_id`, or else "".
 
-    The log itself is loaded only if no ID is stored with it yet. Damage is ignored here, because the sequencer reports
-    it.
+    This uses the venue ID that is stored with the log. The log itself is loaded only if no ID is stored yet. Damage is
+    ignored here, because the sequencer reports it. Raises OSError.
     """
     directory = log_directory(data_dir)
     if stored := read_stored_id(data_dir):
@@ -173,7 +176,7 @@ def has_same_origin(one: Path, other: Path) -> bool:
 def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]:
     """Return the directories of the sequencers whose log is missing, or is known to have lost its last records.
 
-    Raises NotApplicableError if a log is damaged or closed by a move, and OSError.
+    Raises NotApplicableError if a log is damaged, retired by a move, or an incomplete copy. May also raise OSError.
     """
     lost = []
     for directory in sequencer_dirs:
@@ -249,10 +252,15 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
 
 
 def salvage_log_file(file: Path) -> bool:
-    """Repair a damaged file of a log just enough for a venue to start. The log must not be in use.
+    """Repair a damaged file of a log just enough for a venue to start. Return whether it is now intact.
 
-    An index is rebuilt, and the result is True. A sealed segment gets its correct size, and the result is False: its
-    damage has yet to be accepted. Raises LogError if the file cannot be repaired, or OSError.
+    The log must not be in use.
+
+    - If the file is an index, rebuild it, and return True.
+    - If it is a sealed segment, return False: its damage has yet to be accepted. Unless the file is an archive, first
+      truncate or pad it to its correct size.
+
+    Raises LogError if the file cannot be repaired, or OSError.
     """
     for segment, following in pairwise(list_segments(DISK, file.parent)):
         if file == segment.index_path:
@@ -283,16 +291,19 @@ def copy_logs(
     progress: Progress = ignore_progress,
     reuse: _Copy | None = None,
 ) -> None:
-    """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
+    """Copy a prefix of every log in `data_dir` to the same relative path under `target`.
 
-    If `reuse` is given, it is called instead of `copy_file` for the files of sealed segments. The copy may end in
-    records that are not durable yet. Raises LogNotFoundError, another LogError, or OSError.
+    If a record is copied, so is the record that caused it, even if that is in another log. The last records of the copy
+    may not be durable in the venue yet.
+
+    If `reuse` is given, it is called instead of `copy_file` for the files of the segments that are sealed at the start.
+    Raises LogNotFoundError, another LogError, or OSError.
     """
     targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
     copied: dict[Path, int] = {}
-    # Copy the sealed segments first, and only then choose where the copy ends. Retention may remove records meanwhile,
-    # once a newer checkpoint has made them obsolete. A copy that lacks those records needs that checkpoint, and
-    # includes it because its end is chosen last.
+    # Copy the sealed segments first, and only then choose where the copy ends. During the copying, retention may remove
+    # records that a new checkpoint has made obsolete. The copy then lacks those records, so it needs that checkpoint.
+    # Choosing the end last ensures that the copy includes it.
     for directory, destination in targets.items():
         if (directory / RESTORING_MARKER).exists():
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
@@ -305,8 +316,8 @@ def copy_logs(
         for marker in markers:
             copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
-    # Check that no log has lost records: each must reach its `DurableMark`. Read the marks before the logs, because
-    # both keep advancing. A mark that was read later could be ahead of an intact log.
+    # Check that no log has lost records: each must reach its `DurableMark`. Both keep advancing, so read the marks
+    # first. A mark that was read after its log could be ahead of it, although nothing is lost.
     marks = {directory: load_sequencer_mark(data_dir, directory.parent) for directory in targets}
     logs = {directory: load_log(directory) for directory in targets}
     for directory, loaded in logs.items():
@@ -325,9 +336,9 @@ def copy_logs(
 def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], UtcNs]) -> dict[Path, int]:
     """Return the log offset at which each log's copy ends.
 
-    With several logs, no copy may contain an effect whose cause is missing from another. So all logs are cut at the
-    same sequencing time, the present. Their sequencers share this host's clock, and a cause is written before its
-    effect is sequenced. The cause of every record up to that time is therefore already in a file.
+    A record in one log may have its cause in another. If the record is copied, its cause must be copied too. So several
+    logs are all cut at the same sequencing time, the present. Their sequencers share this host's clock, and a cause is
+    written before its effect is sequenced. The cause of every record up to that time is therefore already in a file.
     """
     ends = {directory: loaded.end for directory, loaded in logs.items()}
     if len(logs) == 1:
@@ -377,7 +388,7 @@ def _copy_index(segment: Segment, destination: Path, copy: _Copy) -> None:
 
 
 def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
-    """Copy a segment up to the log offset `end`. The bytes before it are final, while later ones may be written."""
+    """Copy a segment up to the log offset `end`. Earlier bytes are final, but later ones may still be changing."""
     source, offset, size = SegmentBytes(DISK, segment.path), 0, SEGMENT_HEADER_SIZE + end - segment.base
     with create_file(destination / segment.path.name) as file:
         while offset < size:
@@ -392,7 +403,10 @@ def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
 
 @contextmanager
 def create_file(path: Path) -> Iterator[BinaryIO]:
-    """Create a file with mode 0600, and sync it when the block ends. Writes respect `keep_free`. Raises OSError."""
+    """Create a file with mode 0600, and sync it at the end of the `with` statement. Raises OSError.
+
+    A write fails if it would leave less free space than `keep_free` requires.
+    """
     with io.BufferedWriter(LimitedFile(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")) as file:
         yield file
         file.flush()
@@ -424,8 +438,9 @@ def _is_among(segment: Segment, files: Container[Path]) -> bool:
 def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> str:
     """Describe a file that would make readers get the wrong records, or return "". Raises LogError.
 
-    This looks for a second log of the same partition, and for an index or a catalog that contradicts its log. No digest
-    covers these files, but they decide which records a reader gets. A segment is skipped if its files are `trusted`.
+    This looks for a second log of the same partition, and for an index or a catalog that contradicts its log. Such
+    files decide which records a reader gets, but a check of the records' digests does not cover them. A segment is
+    skipped if both its file and its index are in `trusted`.
     """
     homes: dict[str, Path] = {}
     for directory in find_log_directories(data_dir):
@@ -457,7 +472,7 @@ def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, t
 
 
 def _index_if_intact(segment: Segment, stop: int, table: LogTable) -> SegmentIndex | None:
-    """Index a sealed segment and apply its blocks to `table`. Return None if some are damaged or removed."""
+    """Index a sealed segment and apply its blocks to `table`. Return None if any block is damaged or removed."""
     index = SegmentIndex()
     try:
         for offset, header, block in read_blocks(DISK, segment, segment.base, stop):
@@ -486,7 +501,7 @@ def verify_logs(
     """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
 
     Return the time of the last record, and whether the history is complete, with nothing removed or accepted as lost. A
-    segment whose files are `trusted` is skipped, and counts as complete.
+    segment whose file and index are both in `trusted` is skipped, and counts as complete.
     """
     last_time, has_all_history = LogTimeNs(0), True
     for directory in find_log_directories(data_dir):
@@ -494,8 +509,9 @@ def verify_logs(
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
             progress("checking blocks", segment.number, len(loaded.segments))
-            # Skip a trusted segment only if it is long enough to reach the start of the next segment. The next segment
-            # may not be trusted, and if it started too late, the blocks between the two would be missing.
+            # Skip a trusted segment only if it is long enough to reach the start of the next segment. That start is
+            # read from the next segment, which may not be trusted. If it is too high, blocks are missing between the
+            # two segments, and the scan below must report that.
             size = SEGMENT_HEADER_SIZE + stop - segment.base
             if _is_among(segment, trusted) and SegmentBytes(DISK, segment.path).size >= size:
                 continue
@@ -512,11 +528,13 @@ def verify_logs(
 
 
 def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Container[Path]) -> list[Path]:
-    """Compare a backup's blocks with those of a previous backup, except in segments whose files are `trusted`.
+    """Compare a backup's blocks with those of a previous backup. Raises LogError at a difference.
 
-    Blocks are matched by log offset, because a log that was recovered from a committer is split into segments
-    differently. Return the segments that could not be compared in full, because some of their blocks are removed or
-    damaged in `previous`. Raises LogError at a difference.
+    A segment is skipped if its file and index are both in `trusted`. Blocks are matched by log offset, not by segment,
+    because a recovery from a committer changes where the segments begin.
+
+    Return the segments of `backup` that could not be compared in full, because some of their blocks are removed or
+    damaged in `previous`.
     """
     unverified: dict[Path, None] = {}
     for directory in find_log_directories(previous):
@@ -540,7 +558,8 @@ def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Cont
 def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -> bool:
     """Compare the blocks of two segments between two log offsets. Raises LogError if a block differs.
 
-    Return False if `segment` has a readable block that `original` lacks.
+    Return whether every readable block of `segment` could be compared. A block cannot be compared if it is damaged or
+    removed in `original`.
     """
 
     def read_intact(source: Segment) -> Iterator[tuple[int, bytes]]:
@@ -561,7 +580,8 @@ def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -
 def _compare_indexes(segment: Segment, original: Segment) -> None:
     """Compare the indexes of two segments, if retention has removed blocks from `segment`.
 
-    `find_misleading_file` cannot check such an index, because it needs the blocks to rebuild it.
+    `find_misleading_file` checks an index by rebuilding it from the blocks, so it cannot check this one. Raises
+    LogError if the indexes differ.
     """
     if SegmentBytes(DISK, segment.path).is_removed:
         stored, expected = load_index(DISK, segment), load_index(DISK, original)

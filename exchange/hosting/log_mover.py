@@ -5,13 +5,13 @@ gained, in batches. After each batch, the mover reads the copy back, and saves t
 An interruption therefore costs at most one batch.
 
 A round first proves that the copy is still a prefix of the source. It compares only from the last verified record on,
-so a round takes no longer after five years than after a day. That is enough, because a log only grows, and each record
-has a sequencing time in nanoseconds. A source that was restored or replaced has a different record at that position, or
-none.
+so this check does not get slower as the log grows. Earlier records need no comparison, because a log is only appended
+to. If a restore or another log has replaced any of them, the last verified record is missing or differs too. Records
+do not match by chance, because each has a sequencing time in nanoseconds.
 
 The source's retention does not wait for the copy. A partition's *floor* is the point below which retention has removed
 its records. If a floor passes the end of the copy, the copy is discarded, and begins again at the floors. Nothing of
-value is lost, because the discarded records were older than those that retention has removed.
+value is lost: the records from the floors on are copied again, and the venue itself no longer keeps the older ones.
 """
 
 import heapq
@@ -60,9 +60,11 @@ class LogMover:
     def copy_round(self, source: MovableHistory, ends: Mapping[str, End], *, is_retired: bool = False) -> int:
         """Copy and verify each partition up to its end in `ends`, and return the number of records copied.
 
-        Once the source `is_retired`, the copy may be longer than the source, because `complete` adds records. Raises
-        NotPrefixError. Raises HistoryRemovedError if retention removes records before they are copied; the caller can
-        then repeat the round with a newly opened history.
+        Raises NotPrefixError if the copy has a record that the source lacks. Set `is_retired` if the source has been
+        retired. The copy may then be longer than the source, because an interrupted `complete` may have added records.
+
+        Raises HistoryRemovedError if retention removes records before they are copied. The caller can then repeat the
+        round with a newly opened history.
         """
         floors = source.find_floors()
         if self._note.verified is not None:
@@ -85,9 +87,11 @@ class LogMover:
         return done
 
     def complete(self, source: History, added: AddedRecords, wall_clock: UtcNs) -> None:
-        """Finish the copy of a retired source: append the `added` records, store the fencing tokens, and let it open.
+        """Finish the copy of a retired source, so that a venue can start on the copy.
 
-        If this is interrupted and called again, the `added` records are appended twice. That must be harmless.
+        This appends the `added` records, stores the fencing tokens, and marks the copy as complete. If it is
+        interrupted and called again, the `added` records may be appended twice. The caller must choose records for
+        which that is harmless.
         """
         copied = self._copy.read().partitions
         last_time = max(stored.last_time for stored in copied.values())
@@ -123,7 +127,11 @@ class LogMover:
         self._save_verified({name: floors[name].end if name in floors else End(0) for name in source.partitions})
 
     def _prove_prefix(self, source: History, floors: Mapping[str, StoredPartition], is_retired: bool) -> None:
-        """Compare each partition from its last verified record to the end of the copy. Raises NotPrefixError."""
+        """Check that the copy is a prefix of the source. Raises NotPrefixError.
+
+        Each partition is compared from its last verified record on, or from its floor if that is later. If `is_retired`
+        is true, the copy may be longer than the source, and its extra records are not compared.
+        """
         copy, verified = self._copy.read(), self._note.verified or {}
         for name, stored in copy.partitions.items():
             if name not in source.partitions:
@@ -173,7 +181,10 @@ def _count_records(stored: StoredPartition, first: End, end: End) -> int:
 
 
 def _read_runs(source: History, partition: str, first: End, end: End) -> Iterator[PartitionRun]:
-    """Yield the runs from `first` to `end`. Raises HistoryRemovedError at a gap (architecture, rule 13)."""
+    """Yield the runs from `first` to `end`, skipping lost ranges.
+
+    Raises HistoryRemovedError at any other gap (architecture, rule 13).
+    """
     lost_ranges, position = source.partitions[partition].lost_ranges, int(first)
     for run in source.runs(partition, Position(first), end, lambda _: True):
         if run.position != skip_lost(lost_ranges, position):
@@ -220,7 +231,7 @@ def _read_below(source: History, partition: str, stream: str, floor: StoredParti
 
 
 def _read_spared(source: MovableHistory, partition: str, floor: StoredPartition) -> Iterator[ReadRun]:
-    """Yield the runs that retention keeps although they are below the `floor`, up to which it removes records.
+    """Yield the runs below the `floor` that retention has kept. It has removed all other records below that point.
 
     The permanent streams come first. The tail of each session journal follows, from its last full state record on.
     """
@@ -251,7 +262,8 @@ def _read_journal_tails(source: MovableHistory, floor: StoredPartition) -> Itera
 def _select_tokens(partition: str, stored: StoredPartition) -> dict[str, int]:
     """Return the fencing tokens to copy: only those of the session journals and the order streams.
 
-    These tokens must not restart in the copy, because the matchers remember them for cancel on disconnect.
+    These tokens must keep counting from their present values, because the matchers remember them for cancel on
+    disconnect.
 
     A cluster has tokens on other streams too, which must not be copied. The local engine writes to those streams
     without a token, so a copied token would lock their writers out.

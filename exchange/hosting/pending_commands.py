@@ -2,7 +2,7 @@
 
 A command is stored here only when things have already gone wrong, so the store must tolerate faults:
 
-- The disk may be full. The venue therefore preallocates the file with zeros at its start, and a command only overwrites
+- The disk may be full. When the venue starts, it therefore fills the file with zeros. Storing a command only overwrites
   some of them.
 - Power may fail during a write. Each command has its own slot with a checksum, so a torn write harms no other command.
 - The disk may be read-only, broken or stalled. Every write therefore has a timeout, and falls back to a *spare file* on
@@ -130,7 +130,7 @@ class PendingCommands:
         raise NotKeptError("; ".join(problems))
 
     async def remove(self, is_selected: Callable[[PendingCommand], bool]) -> list[PendingCommand]:
-        """Remove commands durably, and return them. Raises OSError if any may remain."""
+        """Durably remove the selected commands, and return them. Raises OSError if some may still be stored."""
         removed: list[PendingCommand] = []
         for path in (self.spare_path, self.path):
             removed += await _change_with_timeout(partial(self._remove, path, is_selected))
@@ -230,10 +230,10 @@ class PendingCommands:
         return stat.S_ISDIR(found.st_mode) and is_private and found.st_uid == self._find_owner()
 
     def _find_owner(self) -> int:
-        """Return the venue's Unix user ID, which is the owner of the run directory.
+        """Return the ID of the Unix user that the venue runs as: the owner of the run directory.
 
-        The data directory is no guide, because it may belong to root. Raises PermissionError if the owner cannot be
-        read, unless it is safe to assume that this process runs as the venue's user.
+        The data directory is a poor guide, because it may belong to root. If the run directory is missing or cannot be
+        examined, the user is inferred as the comments below explain. Raises PermissionError if no inference is safe.
         """
         try:
             return self._run_dir.stat().st_uid
@@ -243,9 +243,9 @@ class PendingCommands:
                     return self.path.parent.stat().st_uid
             return os.geteuid()
         except OSError as error:
-            # The owner cannot be read, so infer it. An error other than a permission error shows that this user may
-            # enter the data directory, so assume that this user is the venue's. Do not assume that of root, who may
-            # enter any directory.
+            # The owner cannot be read, so infer it. A permission error means that this user is not the venue's. Any
+            # other error shows that this user may enter the data directory, so assume that it is the venue's user. That
+            # proves nothing for root, who may enter any directory.
             if isinstance(error, PermissionError) or os.geteuid() == 0:
                 raise PermissionError(_OTHER_USER) from error
             return os.geteuid()
@@ -327,7 +327,7 @@ def _encode(pending: PendingCommand) -> bytes:
 def _decode(slot: bytes) -> PendingCommand | None:
     """Decode a slot. Return None if it is empty or torn.
 
-    It is safe to ignore a torn slot, because the operator was never told that its command was stored.
+    It is safe to ignore a torn slot, because the operator was never told that the command in it was stored.
     """
     if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or (body := strip_checksum(slot)) is None:
         return None

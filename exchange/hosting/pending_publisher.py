@@ -57,7 +57,7 @@ class _Listings:
 
 
 class PendingPublisher:
-    """Publishes the pending commands in one sequencer. Call `start` before it serves a peer."""
+    """Appends the pending commands to one sequencer's log. Call `start` before the sequencer serves any peer."""
 
     def __init__(self, sequencer: Sequencer, commands: PendingCommands, wall_clock: Callable[[], UtcNs]) -> None:
         self._sequencer = sequencer
@@ -77,9 +77,10 @@ class PendingPublisher:
         self._removals: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
-        """Append the commands that are pending now, and make the sequencer check for new ones before it appends.
+        """Append the commands that are pending now, and start checking for new ones.
 
-        Raises OSError if the pending commands cannot be read.
+        The sequencer runs the check before it appends a peer's records. This method does nothing if the sequencer has
+        no symbol partition. Raises OSError if the pending commands cannot be read.
         """
         if self._listings:
             self._read()

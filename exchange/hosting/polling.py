@@ -145,7 +145,7 @@ def list_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> list
 
 
 async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
-    """Poll the named processes once. Return the documents of those that respond with one of this kind."""
+    """Poll the named processes once. Return the status of type `kind` of each process that replies with one."""
     poller = StatusPoller(client, names)
     await poller.poll_once()
     return select_statuses(poller.latest, kind)
@@ -178,7 +178,7 @@ class NodeRow(Struct, frozen=True):
 
 
 def list_nodes(config: ProcessConfig, polled: Mapping[str, PollResult]) -> list[NodeRow]:
-    """Return a row for each node, and none on the local engine."""
+    """Return a row for each node of a cluster. On the local engine, the list is empty."""
     return [
         NodeRow(name, polled[name_supervisor(name)].status is not None, node.processes)
         for name, node in config.nodes.items()
@@ -198,8 +198,8 @@ def list_indexers(config: ProcessConfig) -> list[str]:
 def select_indexer(config: ProcessConfig, polled: Mapping[str, PollResult]) -> IndexerStatus | None:
     """Choose the indexer that is to describe the partitions, and return its status. Return None if none responds.
 
-    The indexer of this process's own node is preferred if it is ready, even if it reaches no leader. A node without a
-    leader cannot trade, and its health must show that.
+    The indexer of this process's own node is preferred if it is ready, even if it reaches no leader. A node that
+    reaches no leader cannot trade, and another node's indexer would hide that from the node's health.
     """
     statuses = (find_part(polled.get(name, NOT_POLLED).status, IndexerStatus) for name in list_indexers(config))
     own = None if config.node is None else config.nodes[config.node].indexer
@@ -216,7 +216,7 @@ def list_leaderless(status: IndexerStatus) -> list[str]:
 
 
 def list_stores(polled: Mapping[str, PollResult]) -> list[StoreStatus]:
-    """Return the store of each server whose node's indexer responds."""
+    """Return the statuses of the NATS servers' stores. Each responding indexer reports the store on its own node."""
     return [status.store for status in select_statuses(polled, IndexerStatus).values() if status.store is not None]
 
 
@@ -248,7 +248,7 @@ def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
 def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> str:
     """Explain why a partition has no leader.
 
-    `suspect` is the server that last led the partition if the election is overdue, and None otherwise.
+    If the election is overdue, `suspect` is the server that last led the partition. Otherwise it is None.
     """
     full = [store.server for store in list_stores(polled) if store.is_stopped or not store.free_bytes]
     if full:
@@ -319,7 +319,10 @@ def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Finding]:
 
 
 class PartitionPoller:
-    """Polls the status of all partitions on demand. `reasons` says why each sequencer's last poll failed, or is ""."""
+    """Polls the status of all partitions on demand.
+
+    `reasons` has an entry for each sequencer: why its last poll failed, or "" if the poll succeeded.
+    """
 
     def __init__(self, client: StatusClient, config: ProcessConfig) -> None:
         self._client = client
@@ -372,7 +375,10 @@ class PartitionPoller:
 
 
 def group_rejected_logons(rejected: Iterable[RejectedLogon]) -> list[tuple[RejectedLogon, int]]:
-    """Group by session and reason, most recent last. Return each group's latest logon and its size."""
+    """Group rejected logons by session and reason. Return the latest logon of each group, with the group's size.
+
+    The group with the most recent logon comes last.
+    """
     groups: dict[tuple[str | None, str], tuple[RejectedLogon, int]] = {}
     for logon in sorted(rejected, key=lambda logon: logon.time):
         key = logon.session, logon.reason

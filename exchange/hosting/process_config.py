@@ -35,7 +35,8 @@ DECODER_SERVICE = "decoders"
 SERVICES = ("committer", "sequencer", INDEXER, DECODER_SERVICE, "gateway", "ledger", "monitor", AUDITOR)
 """The services, in start order.
 
-They stop in reverse order, so that the log is still running to make the last records of the other services durable.
+They stop in reverse order. The services of the log therefore stop last, and can still make the others' final records
+durable.
 """
 _Group = TypeVar("_Group")
 
@@ -60,15 +61,18 @@ class SupervisionLimits:
     """Limits on restarting, stopping and monitoring processes."""
 
     crashes_per_minute: int = 5
-    """Crashes within a minute after which a process is marked failed, and restarted only once a minute."""
+    """The number of crashes within a minute at which a process is marked failed.
+
+    A failed process is restarted only once a minute.
+    """
     hang_timeout_s: int = 15
-    """Time without a status reply after which the supervisor kills and restarts a process."""
+    """Time without a status reply or a sign of progress, after which the supervisor kills and restarts a process."""
     cluster_wait_s: int = 60
     """Time for which a starting node waits for its NATS cluster before it exits."""
     stop_grace_ms: int = 10_000
     """Time for an orderly shutdown before a process is killed. A decoder may use half for its final checkpoint."""
     stale_after_ms: int = 2_000
-    """Time for which a log position may stand still or lag before health reports it."""
+    """Time for which a log position may stand still, or by which it may lag, before health reports a problem."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,9 +133,9 @@ class NodeEntry:
 
 @dataclass(frozen=True, slots=True)
 class GatewayEntry:
-    """The FIX settings of a gateway. It learns its sessions and their participants from the log.
+    """The FIX settings of a gateway. The sessions and participants are not here: the gateway reads them from the log.
 
-    `ports` has the port number for each session purpose that it serves. TLS is disabled if `tls` is None.
+    `ports` has the port number for each session purpose that the gateway serves. TLS is disabled if `tls` is None.
     """
 
     comp_id: str
@@ -141,17 +145,20 @@ class GatewayEntry:
     tls: TlsEntry | None = None
     message_log: bool = True
     demo_password: str | None = None
-    """The publicly known demo password, if the venue may use it. A Logon without Password(554) defaults to it."""
+    """The publicly known demo password, or None if the venue must not use it.
+
+    A Logon without Password(554) is treated as if it had this password.
+    """
     venue_ports: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     """The ports of all gateways, by session purpose. A client that logs on at the wrong port is told the right ones."""
     served_elsewhere: tuple[str, ...] = ()
     """The session purposes for which a gateway on another node has a port."""
     read_on_demand: tuple[str, ...] = ()
-    """The user partitions that are assigned to other nodes. This gateway reads one only once a session needs it."""
+    """The user partitions that are assigned to other nodes. The gateway starts to read each when a session needs it."""
 
     @property
     def serves_reports(self) -> bool:
-        """Whether any port sends reports, so that the gateway must read the user partitions.
+        """Whether any port sends reports. If so, the gateway must read the user partitions.
 
         A gateway with only a market data port does not read them, so that orders do not wake it.
         """
@@ -200,7 +207,10 @@ class MonitorEntry:
         return [(process, role) for process, role in placed if role.partition is not None]
 
     def name_check(self, process: str, service: str) -> str:
-        """Return the name of a service's health check: `PROCESS`, or `PROCESS SERVICE` if it has several roles."""
+        """Return the name of a service's health check.
+
+        The name is `PROCESS SERVICE` if the process has several roles, and otherwise `PROCESS`.
+        """
         return process if len(self.roles.get(process, ())) <= 1 else f"{process} {service}"
 
 
@@ -232,7 +242,7 @@ class ProcessConfig:
     In a cluster, `sequencers` is empty, and every partition names JETSTREAM as its sequencer.
     """
     node: str | None = None
-    """The node on which the process runs. None on the local engine, and for a command."""
+    """The node on which the process runs. None on the local engine, and in the config of a CLI command."""
     nats_store: str | None = None
     """The store directory of the node's own NATS server, if it has one."""
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
@@ -279,7 +289,10 @@ def name_indexer(node: str) -> str:
 
 
 def load_process_config(path: Path) -> ProcessConfig:
-    """Load a process config. Raises OSError if the file is unreadable, or ValueError, naming the field, if invalid."""
+    """Load a process config.
+
+    Raises OSError if the file is unreadable. Raises ValueError, which names the field, if the config is invalid.
+    """
     return msgspec.json.decode(path.read_bytes(), type=ProcessConfig)
 
 

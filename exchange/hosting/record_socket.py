@@ -1,8 +1,8 @@
 """The record socket, which reports the record that a process is applying, and can interrupt it (decision 258).
 
-A record that takes long to apply blocks the event loop, and with it the status socket. This socket is therefore served
-by a thread, which sleeps until it is asked. The request is the RecordInProgress to interrupt, or null to only ask. The
-reply is the current RecordInProgress, or null.
+A record that takes long to apply blocks the event loop, and with it the status socket. The record socket is therefore
+served by a thread, which sleeps until it is asked. The request is the RecordInProgress to interrupt, or null to
+interrupt nothing. The reply is the current RecordInProgress, or null.
 """
 
 import signal

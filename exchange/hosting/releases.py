@@ -23,7 +23,7 @@ def reads_records(services: Iterable[str]) -> bool:
 
 
 def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rules) -> str:
-    """Return the problem and its remedy if a process is too old for the venue's `rules`, or else "".
+    """Return the problem and its remedy if a process is too old for the venue's `rules`. Otherwise return "".
 
     A process that only stores records is exempt.
     """
@@ -39,7 +39,7 @@ def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rule
 
 
 def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
-    """Return the problem and its remedy if any of these processes is older than the previous release, or else ""."""
+    """Return the problem and its remedy if any process is older than the previous release. Otherwise return ""."""
     known_rules = {name: it.known_rules for name, it in statuses.items() if isinstance(it, HostStatus)}
     old = sorted(name for name, rules in known_rules.items() if rules < PREVIOUS_RELEASE)
     if not old:

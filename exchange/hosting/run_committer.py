@@ -54,7 +54,7 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     finally:
         scrubbing.cancel()
         server.close()
-        # Close the log even if this service is cancelled, as it is when a sequencer in the same process stops.
+        # Close the log even if this service is cancelled. That happens when a sequencer in the same process stops.
         follower.close()
     return 0
 

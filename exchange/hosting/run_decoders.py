@@ -62,7 +62,10 @@ async def run_decoders(config: ProcessConfig, service: Service) -> int:
 
 
 async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDecision | None:
-    """Run the replicas until a shutdown, or until they must restart. Return the decision that requires it, if any."""
+    """Run the replicas until a shutdown, or until they must restart.
+
+    Return the operator decision that requires the restart, or None if there is no such decision.
+    """
     clients = service.connect()
     drivers = [_build_driver(config, role, clients) for role in config.select_roles(DECODER_SERVICE)]
     decoders = _Decoders(clients, config)
@@ -123,7 +126,7 @@ class _Decoders:
         """Start the decoders among `drivers`, applying the operator decisions recorded so far."""
         decoders = [driver for driver in drivers if isinstance(driver, DecoderDriver)]
         if not decoders:
-            return  # the process runs only clocks, which may not read the decisions in the command partition
+            return  # the process runs only clocks, so it has no permission to read the operator's decisions
         await self._decisions.read()
         self._drivers = decoders
         for driver in decoders:
@@ -150,7 +153,7 @@ class _Decoders:
         driver.stop_applying(f"installed version {version} is not active, {active}: {activate}")
 
     def _on_decision(self, decision: PairDecision) -> None:
-        """Start the decoders that were waiting for this decision. Restart all if it affects a running one."""
+        """Start the decoders that were waiting for this decision. If it affects a running decoder, restart them all."""
         for driver in filter(lambda driver: driver.is_affected_by(decision), self._drivers):
             log.info(
                 "operator decision", decision=type(decision).__name__, partition=decision.partition, why=decision.why
@@ -164,8 +167,8 @@ class _Decoders:
                 self.decision = decision
                 self._restart()
             elif isinstance(self.decision, PositionQuarantined):
-                # A restart is already due for a quarantine, which only restarts the replicas inside this process. Keep
-                # the later decision instead, because it may require a new process.
+                # A restart is already due for a quarantine. That restart keeps the process, but the later decision may
+                # require a new process. So keep the later decision.
                 self.decision = decision
 
     def _retry_later(self) -> None:
@@ -192,7 +195,7 @@ def _is_matcher(driver: Driver) -> TypeGuard[DecoderDriver]:
 
 
 def _build_status(driver: Driver) -> DecoderStatus:
-    """Return a role's progress and, for a matcher, its trading."""
+    """Return a role's status. That of a matcher also has its trading activity and the phases of its instruments."""
     status = driver.status()
     if _is_matcher(driver) and (tape_end := driver.live_end(trade_tape.STREAM)) is not None:
         matcher = cast("Matcher", driver.decoder)
@@ -243,8 +246,8 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
         limits=config.limits.select(CheckpointLimits),
         encode=encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process,
         interval_ms=spec.limit_interval(stream_limits.delivery_interval_ms),
-        # Touch the status socket while applying records, to show the supervisor that the process is not hung. One batch
-        # of busts or of function calls can block status replies for longer than hang_timeout_s.
+        # While applying records, update the status socket's modification time, to show the supervisor that the process
+        # is not hung. One batch of busts or of function calls can block status replies for longer than hang_timeout_s.
         on_progress=partial(mark_progress, config.status_path),
         has_ticks=_has_ticks,
         history_s=stream_limits.history_s,
@@ -252,5 +255,5 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
 
 
 def _has_ticks(stream: str) -> bool:
-    """Return whether a stream grows even in an idle market: the clock ticks, or a user partition's feed heartbeats."""
+    """Return whether a stream grows even in an idle market. Streams of clock ticks and of feed heartbeats do."""
     return stream == clock.STREAM or stream.partition("/")[2] == ALL_PARTICIPANTS

@@ -41,9 +41,9 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         await service.wait([indexer.failed])
     except LogError as error:
         log.error("log cannot be used", reason=reason_of(error))
-        # Exit with 1, so that the supervisor restarts the process, for two temporary errors. If JetStream was
-        # disabled, it may be enabled again. If retention has removed records that the indexer had yet to read, the
-        # restarted indexer resumes from the last index entry.
+        # Two errors are temporary, so exit with 1 to be restarted. If JetStream was disabled, it may be enabled again.
+        # If retention has removed records that the indexer had yet to read, the restarted indexer resumes from the last
+        # index entry.
         return 1 if isinstance(error, HistoryRemovedError | JetStreamDisabledError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))

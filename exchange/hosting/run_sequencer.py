@@ -182,7 +182,10 @@ async def _start(
 
 
 async def _wait_until_begun(sequencer: Sequencer, committers: list[CommitterLink], wait_s: int) -> None:
-    """Wait for the committers to copy the log. Raises LogError only after `wait_s` seconds without progress."""
+    """Wait until the new epochs have begun. The committers may have to copy the log first.
+
+    Raises LogError if the sequencer stops, or if the committers make no progress for `wait_s` seconds.
+    """
 
     def list_late() -> list[CommitterLink]:
         return [committer for committer in committers if committer.end < sequencer.log.end]

@@ -30,7 +30,9 @@ def save_request(data_dir: Path, request: SafeModeRequest) -> None:
 
 
 def has_request(data_dir: Path | str) -> bool:
-    """Return whether the request file exists, even if the plan log already has the safe mode record. Never raises.
+    """Return whether the request file exists. Never raises.
+
+    The file exists until safe mode ends, even after the plan log has the safe mode record.
 
     A disk error counts as no request. The monitor must still serve kill switches on a broken disk, and one node's disk
     must not stop a whole cluster.
@@ -50,8 +52,8 @@ def load_request(data_dir: Path) -> SafeModeRequest | None:
 
 def remove_request(data_dir: Path) -> None:
     """Remove the request durably, so that a crash cannot bring safe mode back. Raises OSError."""
-    # Check first, because the sync would fail without a data directory. In a cluster, the operator's host may have
-    # none.
+    # Check first, because `sync_directory` fails if the data directory does not exist. In a cluster, the operator's
+    # host may have no data directory.
     if has_request(data_dir):
         (data_dir / _NAME).unlink(missing_ok=True)
         sync_directory(data_dir)

@@ -25,7 +25,7 @@ _NUMBER_FILE = "disk-number"
 
 
 def explain_unknown_disk(data_dir: Path, committer: str, directory: Path) -> str:
-    """Return why a committer needs the operator's permission to use a directory, or "". Raises OSError."""
+    """Return why a committer must refuse a directory, or "" if it may use it. Raises OSError."""
     own, recorded = _load_number(directory / _NUMBER_FILE), _load_number(_locate_record(data_dir, committer))
     if own and own >= recorded:
         return ""
@@ -36,14 +36,20 @@ def explain_unknown_disk(data_dir: Path, committer: str, directory: Path) -> str
 
 
 def check_usable_disk(directory: Path) -> None:
-    """Raise OSError unless this user has the access to run `accept_disk` and to write a log there. Changes nothing."""
+    """Check that this user may run `accept_disk` on `directory`, and write a log there.
+
+    Raises OSError if not. Changes nothing.
+    """
     check_writable(directory)
     check_writable(log_directory(directory))
     _load_number(directory / _NUMBER_FILE)
 
 
 def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:
-    """Durably accept a directory for a committer. Those accepted earlier are refused from now on. Raises OSError."""
+    """Durably accept a directory for a committer. Raises OSError.
+
+    From now on, the committer refuses the directories that this one replaces.
+    """
     record = _locate_record(data_dir, committer)
     own, recorded = _load_number(directory / _NUMBER_FILE), _load_number(record)
     if not own or own < recorded:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 EXIT_RESTART = 75
 """Exit code that requests a restart of the process. It does not indicate a failure."""
 EXIT_NO_RESTART = 78
-"""Exit code that tells the supervisor not to restart: the log is damaged, lost or does not fit the config.
+"""Exit code that tells the supervisor not to restart the process: its log is damaged, lost or wrong for the config.
 
 A restart could open a log that the operator is still repairing, or accept a replacement log without the operator's
 consent. The supervisor restarts a process after every other failure.
@@ -39,7 +39,10 @@ class Process:
     def __init__(self, config: ProcessConfig) -> None:
         self.config = config
         self.memory = MemoryServer() if "sequencer" in config.services and len(config.services) > 1 else None
-        """The in-memory transport to the process's own sequencer. None if it has no sequencer, or no other service."""
+        """The in-memory transport to the process's own sequencer.
+
+        It is None unless the process runs both a sequencer and another service.
+        """
         self.has_status = asyncio.Event()
         """Set once any service can be asked for its status."""
         self.replicas: tuple[DecoderDriver, ...] = ()
@@ -61,13 +64,13 @@ class Service:
         self.process.has_status.set()
 
     def describe(self) -> ServiceStatus:
-        """Return the status that the service reports, with its process's name and pid and its own times filled in."""
+        """Return the service's status, adding the process's name and pid, the start time and the current time."""
         assert self.status is not None
         name = self.process.config.name
         return replace(self.status(), name=name, pid=os.getpid(), started=self._started, now=time.time_ns())
 
     def connect(self) -> dict[str, StreamClient]:
-        """Create a client for each partition, not yet started. Partitions may share one."""
+        """Create the stream clients, by partition, without starting them. Several partitions may share one client."""
         return select_engine(self.process.config).connect(self.process.memory)
 
     def request_stop(self) -> None:
@@ -78,13 +81,16 @@ class Service:
     async def wait_for_free_space(self, disk: Disk, directory: Path, least_bytes: int) -> None:
         """Wait until `directory` has `least_bytes` free, or a stop is requested.
 
-        A service calls this before it exits on a full disk, because its restart would only fail again.
+        A service calls this before it exits on a full disk. If it exited at once, it would be restarted and fail again.
         """
         while disk.free_bytes(directory) < least_bytes and not self.stop_requested.done():
             await asyncio.wait((self.stop_requested,), timeout=1.0)
 
     async def wait(self, failures: Iterable[asyncio.Future[None]], start: asyncio.Future[Any] | None = None) -> None:
-        """Wait until a stop is requested. If `start` or one of `failures` fails first, raise its error."""
+        """Wait until a stop is requested, or one of `failures` is done.
+
+        If one of `failures` has an error, raise it. If `start` fails during the wait, raise its error.
+        """
         if start is not None:
             await asyncio.wait((self.stop_requested, start, *failures), return_when=asyncio.FIRST_COMPLETED)
             if start.done():
@@ -100,7 +106,11 @@ Body = Callable[[ProcessConfig, Service], Awaitable[int]]
 
 
 def exit_code_for(error: LogError | OSError) -> int:
-    """Return the exit code for an unusable log: a full disk may recover, but damage is permanent."""
+    """Return the exit code for an unusable log.
+
+    A permanent LogError, such as damage, gives EXIT_NO_RESTART. Any other error, such as a full disk, may pass. It
+    gives 1, so that the process is restarted.
+    """
     return EXIT_NO_RESTART if isinstance(error, LogError) and not error.retryable else 1
 
 

@@ -23,21 +23,24 @@ NODE = "node"
 """The name of a supervisor's status socket."""
 TIMEOUT_S = 2.0
 _PROMPT_S = 0.25
-"""The timeout for each process in a request for several. It is short, so that one slow process delays no others."""
+"""The timeout for each process in `fetch_prompt`. It is short, because the reply waits for the slowest process."""
 _BOOK_TIMEOUT_S = 10.0
 _SAVE_TIMEOUT_S = 10.0
 _NETWORK_S = 0.5
 """The seconds that are added to the timeout of a request to another node.
 
-If the process hangs, that node's supervisor then times out first, and replies that it has. Otherwise the caller would
-get no reply, and could not tell a hung process from a lost node.
+If the requested process hangs, its supervisor then times out before the caller does, and replies with _TIMED_OUT.
+Without this margin, the caller would get no reply, and could not tell a hung process from a lost node.
 """
 _TIMED_OUT, _NOT_RUNNING = b"timed out", b"not running"
 """The replies that a supervisor sends if it cannot get a status document."""
 
 
 class NodeUnreachableError(ConnectionError):
-    """A node's supervisor does not reply. The message has no subject: the caller puts the process's name in front."""
+    """A node's supervisor does not reply.
+
+    The error's text is the end of a sentence, such as "does not respond". The caller puts the process's name in front.
+    """
 
 
 class _StatusRequest(msgspec.Struct, array_like=True, tag=1):
@@ -79,12 +82,15 @@ def locate_book_socket(run_dir: Path, process: str, partition: str) -> Path:
 
 
 def name_supervisor(node: str | None) -> str:
-    """Return the name under which a node's supervisor is fetched. `node` is None on the local engine."""
+    """Return the name for a node's supervisor in `StatusClient.fetch`. `node` is None on the local engine."""
     return NODE if node is None else f"{NODE} {node}"
 
 
 class StatusClient:
-    """Fetches statuses: from the sockets in `run_dir` on its own `node`, and through `relay` from other nodes."""
+    """Fetches the statuses of processes.
+
+    Those on the client's own `node` are read from the sockets in `run_dir`. All others are reached through `relay`.
+    """
 
     def __init__(self, run_dir: Path, relay: Relay | None = None, node: str | None = None) -> None:
         self.nodes: Mapping[str, NodeEntry] = {}
@@ -98,7 +104,7 @@ class StatusClient:
         return "" if self.relay is None else self.relay.reason
 
     async def fetch(self, name: str) -> StatusDocument:
-        """Fetch a process's status. Raises OSError if it does not respond, and ValueError if it is malformed."""
+        """Fetch a process's status. Raises OSError if there is no reply, and ValueError if the reply is malformed."""
         node = self.find_other_node(name)
         _, socket_name = self._locate(name)
         if node is None:
@@ -151,7 +157,10 @@ class StatusClient:
             return None
 
     async def request_book(self, process: str, partition: str, symbol: str) -> bytes:
-        """Return the reply of a matcher's book socket. Raises OSError, or ValueError if it is too large to relay."""
+        """Return the reply of a matcher's book socket.
+
+        Raises OSError if the request fails, and ValueError if the reply is too large to relay.
+        """
         request = _BookRequest(process, partition, symbol)
         if (node := self.find_other_node(process)) is None:
             return await _read_book(self._run_dir, request)

@@ -11,7 +11,7 @@ from exchange.runtime.operating_system import die_with_parent
 from exchange.telemetry.log import hide_routine_events
 
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
-"""The environment variable in which a supervisor passes its process ID to a child. The pytest fixture does too."""
+"""The environment variable with the supervisor's process ID. A supervisor or the pytest fixture sets it for a child."""
 STOP_GATEWAY = signal.SIGURG
 """The signal that tells a process to stop only its gateway.
 
@@ -23,8 +23,8 @@ _POLL_S = 0.25
 def exit_with_supervisor() -> None:
     """Have this process killed when its supervisor exits. Do nothing if it has no supervisor.
 
-    The child arranges this itself, after it has started. The supervisor cannot do it between fork and exec, because it
-    has threads, and Python code could deadlock there.
+    The child arranges this itself, after it has started. The supervisor cannot do it between fork and exec. The
+    supervisor has threads, so Python code could deadlock after the fork.
     """
     supervisor = os.environ.pop(SUPERVISOR_PID, None)
     if supervisor is not None:

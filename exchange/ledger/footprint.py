@@ -34,7 +34,7 @@ Subject = tuple[str, str]
 
 ACCOUNT, HOLD, REFERENCE = "account", "hold", "reference"
 STANDING = "standing"
-"""The kind of subject for an account's status: whether it exists, and whether it is frozen. Balances use ACCOUNT."""
+"""The subject kind for whether an account exists and whether it is frozen. The kind for its balances is ACCOUNT."""
 _FUNCTION = "function"
 _ASSET = "asset"
 _TRANSACTION = "transaction"

@@ -38,7 +38,11 @@ class Lot(msgspec.Struct, array_like=True, gc=False):
 
 
 class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A net position and its average price. `price` is an exact amount of `quote`, or None if it is unknown."""
+    """A net position and its average price.
+
+    `price` is in the asset `quote`, as an exact amount (see exchange/records/amounts.py). It is None if the average is
+    unknown, or if the position is 0.
+    """
 
     quantity: Amount = 0
     price: Amount | None = None

@@ -53,7 +53,7 @@ class RiskDecoder:
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
-        """Return nothing, because a transaction has no sender to notify."""
+        """Emit no reject for a quarantined transaction, because it has no sender to notify."""
         return ()
 
     def snapshot(self) -> Iterator[Part]:

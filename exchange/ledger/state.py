@@ -1,4 +1,8 @@
-"""The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O."""
+"""The ledger's tables, which the transactor and the view both maintain by applying transactions. Sans-I/O.
+
+Amounts have one of two units. Balances are in the *minor units* of their asset. An *exact amount* is in units of
+10**-36, so that it never needs rounding (see exchange/records/amounts.py).
+"""
 
 from bisect import insort
 from collections.abc import Mapping, Sequence
@@ -75,18 +79,23 @@ _MOVEMENTS = frozenset((Transfer, Deposit, Withdrawal))
 
 
 class Account(msgspec.Struct, array_like=True, gc=False):
-    """An account's (total, held) by asset, and the id of its latest transaction with an entry, or 0."""
+    """A ledger account.
+
+    `balances` has (total, held) by asset, in minor units. `last_id` is the id of the latest transaction with an entry
+    for the account, or 0 if there is none.
+    """
 
     balances: dict[str, tuple[Amount, Amount]] = {}
     last_id: int = 0
     net_deposits: dict[str, Amount] = {}
-    """By asset, the part of the total that does not come from trading."""
+    """Deposits minus withdrawals, by asset. Every entry that does not come from trading counts, including transfers."""
 
 
 class Reversals(msgspec.Struct, array_like=True):
-    """The transactions that have been reversed. `ids` has the `limit` highest of their ids, in ascending order.
+    """The transactions that have been reversed.
 
-    Lower ids are forgotten. For an id up to `forgotten_through`, it is unknown whether the transaction was reversed.
+    `ids` has their ids, in ascending order. When there are more than `limit`, the lowest are forgotten. For an id up to
+    `forgotten_through`, it is unknown whether the transaction was reversed.
     """
 
     ids: list[int] = []
@@ -96,7 +105,7 @@ class Reversals(msgspec.Struct, array_like=True):
     limit: int = LedgerLimits().remembered_reversals
 
     def add(self, original: int, reversal: int) -> None:
-        """Add a reversed id, and drop the lowest ones beyond the limit."""
+        """Record that `reversal` has reversed `original`. Then forget the lowest ids until at most `limit` remain."""
         insort(self.ids, original)
         self.reversed_by[original] = reversal
         while len(self.ids) > self.limit:
@@ -131,7 +140,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     """The frozen accounts, each with the id of the transaction that froze it."""
     reversals: Reversals = msgspec.field(default_factory=Reversals)
     last_uses: dict[int, int] = {}
-    """The head of each hash bucket's linked list: the id of the bucket's latest transaction with a new reference."""
+    """The head of each linked list of references, by hash bucket (see REFERENCE_BUCKETS).
+
+    The head is the id of the bucket's latest transaction with a new reference.
+    """
     holds: dict[str, Hold] = {}
     """The open holds."""
     functions: dict[str, FunctionChanged] = {}
@@ -155,7 +167,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     rules_number: int = msgspec.field(default=FIRST_RULES, name="rules")
     """The value of the latest LimitSet named `rules`. The property `rules` is derived from it."""
     checked: dict[str, None] = {}
-    """The credit-checked participants. It is empty before the rule `blocks_accounts`."""
+    """The credit-checked participants, as an ordered set. Empty until the rule `blocks_accounts` takes effect."""
     overdrawn: dict[str, int] = {}
     """The credit-checked participants that are beyond a credit line, each with the transaction that overdrew it."""
     max_prices: dict[str, Amount] = {}
@@ -171,7 +183,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     A revocation is confirmed once the matcher has responded to a later recall.
     """
     last_trades: dict[str, tuple[int, int]] = {}
-    """By trades stream, the cause and the number of the latest trade that was booked.
+    """The latest booked trade of each trades stream, identified by its fields `cause` and `number`.
 
     A member's balance query uses this to wait until the ledger has booked every fill that the member has been sent
     (decision 204).
@@ -207,7 +219,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return transaction_id - 1 - sum(end - first for first, end in self.lost_ids if end <= transaction_id)
 
     def find_last_id(self, stream_end: int) -> int:
-        """Return the id of the last transaction below `stream_end`. That transaction need not have been applied yet."""
+        """Return the id of the transaction at stream position `stream_end - 1`, even if it is not applied yet."""
         last_id = stream_end
         for first, end in self.lost_ids:
             if last_id >= first:
@@ -219,7 +231,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return [budgets[asset] for budgets in self.budgets.get(account, {}).values() if asset in budgets]
 
     def is_blocked(self, account: str) -> bool:
-        """Return whether an account may not trade, whatever its funds."""
+        """Return whether an account is frozen or overdrawn. Such an account must not trade, whatever its funds."""
         return account in self.frozen or account in self.overdrawn
 
     def find_credit_line(self, account: str, asset: str) -> int:
@@ -227,7 +239,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return int(self.credit_lines.get(account, {}).get(asset, 0))
 
     def sum_budgets(self, account: str, asset: str) -> int:
-        """Return the sum of an account's budgets in an asset: the exact amount that the matchers may still spend.
+        """Return the sum of an account's budgets in an asset, as an exact amount. The matchers may still spend it.
 
         A budget is negative if its matcher has overspent it. It then counts as 0, because the overspent amount has
         already been taken from the balance.
@@ -240,10 +252,12 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return budgeted
 
     def find_settlement_debt(self, account: str, asset: str) -> int:
-        """Return the exact net cash that a credit-checked participant still owes for positions in settled contracts.
+        """Return the net cash that an account still owes for its positions in settled contracts, as an exact amount.
 
         The cash is debited when the positions are converted, which takes several clock ticks if a contract has many
         holders. The participant must not spend that cash meanwhile.
+
+        The result is 0 if the account is not credit-checked, and before the rule `counts_unconverted_positions`.
         """
         if not self.converting or account not in self.checked or not self.rules.counts_unconverted_positions:
             return 0
@@ -255,15 +269,16 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return max(0, -proceeds)
 
     def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
-        """Return the exact amount that is left of `available` minor units after budgets and settlement debts.
+        """Return what is left of `available` after subtracting the account's budgets and settlement debts.
 
-        The result may be negative.
+        `available` is in minor units. The result is an exact amount, and may be negative. It includes the account's
+        fraction of a minor unit in `remainders`.
         """
         funds = to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0))
         return funds - self.find_settlement_debt(account, asset) - self.sum_budgets(account, asset)
 
     def find_spare(self, account: str, asset: str) -> int:
-        """Return an account's *spare* funds: its available balance plus its credit line, minus its budgets.
+        """Return an account's *spare* funds: available balance plus credit line, minus budgets and settlement debts.
 
         The result is an exact amount, and may be negative. A blocked account is treated as having no funds.
         """
@@ -273,7 +288,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return self.find_unbudgeted(account, asset, int(total) - int(held) + self.find_credit_line(account, asset))
 
     def find_uncovered(self, account: str, asset: str) -> int:
-        """Return the exact amount of an account's budgets that its funds and its credit line do not cover."""
+        """Return the part of an account's budgets that its funds and credit line do not cover, as an exact amount.
+
+        If the account is blocked, all of its budgets count as uncovered.
+        """
         budgeted = self.sum_budgets(account, asset)
         if not budgeted or self.is_blocked(account):
             return budgeted
@@ -283,19 +301,21 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
-        """Return the exact amount that was revoked from a blocked account, but that a matcher may still spend.
+        """Return the funds that were revoked from a blocked account, but that a matcher may still spend.
 
         A matcher goes on spending a budget until the revocation reaches it. If the account is unblocked before then,
-        the revoked funds look free, but are not. They become free when the matcher confirms the revocation. The
-        partition `except_in` is not counted.
+        the revoked funds look free, but are not. They become free when the matcher confirms the revocation.
+
+        The result is an exact amount. The partition `except_in` is not counted.
         """
         by_partition = self.unconfirmed.get(account, {})
         return sum(int(it.amounts.get(asset, 0)) for partition, it in by_partition.items() if partition != except_in)
 
     def find_withdrawable(self, account: str, asset: str, available: int) -> int:
-        """Return the part of `available` minor units that is safe to withdraw, because no matcher can spend it.
+        """Return the part of `available` that is safe to withdraw.
 
-        The result is an exact amount, and may be negative.
+        This excludes what a matcher may still spend, and settlement debts. `available` is in minor units. The result is
+        an exact amount, and may be negative.
         """
         return self.find_unbudgeted(account, asset, available) - self.find_unconfirmed(account, asset)
 
@@ -347,18 +367,21 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
         return {asset: amount for asset, amount in sorted(excess.items()) if amount > 0}
 
     def _find_proceeds(self, contract: Contract, position: int) -> int:
-        """Return the exact change of the available cash when a position is converted, including released collateral."""
+        """Return the change in available cash from converting a position, as an exact amount.
+
+        It includes the collateral that the conversion releases.
+        """
         released = to_exact(self.find_collateral(contract.asset, position), self.assets[contract.quote])
         return position * self.find_settlement_value(contract) + released
 
     def find_settlement_value(self, contract: Contract) -> int:
-        """Return the exact cash that one minor unit of a settled contract is worth."""
+        """Return the cash value of one minor unit of a settled contract, as an exact amount."""
         terms = contract.settlement
         assert terms is not None
         return to_exact(int(terms.price), terms.price_decimals + self.assets[contract.asset])
 
     def count_alerts(self) -> dict[str, int]:
-        """Return the number of alerts ever raised, by the lowercase name of every reason."""
+        """Return the number of alerts ever raised for each AlertReason, even if it is 0. The keys are in lower case."""
         return {reason.name.lower(): self.alert_counts.get(reason, 0) for reason in AlertReason}
 
     def apply(self, transaction: Transaction) -> None:
@@ -389,7 +412,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
             self.last_alert = transaction.id
 
     def apply_entries(self, transaction_id: int, entries: Sequence[Entry], is_trading: bool = False) -> None:
-        """Apply the entries of the next transaction. A plain transfer changes nothing else."""
+        """Update the balances and the overdrafts from the entries of the next transaction.
+
+        The entries are also added to `net_deposits`, unless `is_trading` is set.
+        """
         self.last_id = transaction_id
         for entry in entries:
             account = self.accounts[entry.account]
@@ -437,10 +463,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
             self._apply_limit(operation, transaction.time)
 
     def _apply_after_entries(self, transaction: Transaction) -> None:
-        """Update the holdings and the overdrafts, which depend on the new balances."""
+        """Update `holdings`, `checked` and `overdrawn`. This comes last, because overdrafts depend on new balances."""
         operation = transaction.operation
         if transaction.entries and self.rules.tracks_holdings:
-            if isinstance(operation, TradeExecuted):  # a bust or a correction
+            if isinstance(operation, TradeExecuted):  # only its subclasses get here: a bust or a correction
                 record_trade(self.holdings, transaction)
             elif type(operation) is ConvertPositions:
                 record_settlement(self.holdings, operation.asset, transaction.entries)
@@ -517,7 +543,10 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
                 self.trades_noted_since = now
 
     def _open_holdings(self) -> None:
-        """Create holdings, with unknown flows and prices, for the accounts that traded before `tracks_holdings`."""
+        """Create holdings for the accounts that traded before the rule `tracks_holdings`.
+
+        Only their positions are known. Their cash flows and average prices are marked as unknown.
+        """
         for name, account in self.accounts.items():
             deposits = account.net_deposits
             traded = {asset: int(total) - int(deposits.get(asset, 0)) for asset, (total, _) in account.balances.items()}
@@ -538,10 +567,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
             revoked.amounts[revocation.asset], revoked.last_id = pack_amount(amount), transaction_id
 
     def _confirm(self, account: str, source: str, recall: int) -> None:
-        """Confirm an account's revocations in one partition, which frees the revoked funds.
+        """Confirm an account's revocations in one partition, if the matcher has received them all.
 
-        `recall` is the id of the recall that the matcher has answered. A matcher receives its instructions in order. So
-        if the recall was sent after the last revocation, the matcher has received every revocation.
+        The confirmation frees the revoked funds. `recall` is the id of the recall that the matcher has answered. A
+        matcher receives its instructions in order. So if the recall was sent after the last revocation, the matcher has
+        received every revocation.
         """
         by_partition, partition = self.unconfirmed.get(account, {}), source.removeprefix(TRADES_PREFIX)
         if partition in by_partition and by_partition[partition].last_id < recall:
@@ -611,5 +641,5 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
 
 
 def restore_state(parts: Mapping[str, bytes]) -> LedgerState:
-    """Return the state in a transactor's uncompressed snapshot. Raises ValueError if it has another format."""
+    """Return the state in a transactor's uncompressed snapshot. Raises ValueError if the format is unknown."""
     return msgspec.msgpack.decode(parts.get(STATE_PART, b""), type=LedgerState)

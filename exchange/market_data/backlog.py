@@ -137,7 +137,8 @@ class Backlog(Generic[_Message]):
         Each call counts as one second, whatever the clock says. A long pause of this process is thus not blamed on the
         subscriber.
         """
-        # Include the bytes that wait in the socket, because a slow link takes several seconds for one long message.
+        # Include the bytes that wait in the socket. A slow link takes several seconds for one long message. Without
+        # these bytes, the backlog would not shrink in those seconds, although the subscriber is reading.
         unsent_bytes = self.unsent_bytes + written_bytes - taken_bytes
         if is_blocked and unsent_bytes >= self._checked_bytes:
             self.lost_s += 1

@@ -1,12 +1,13 @@
 """Lets some subscribers get the feed's updates at a pace of their own (decision 57).
 
-All subscribers of a feed share its pauses. One client with hundreds of subscriptions could thus delay the feed for
-everybody, while it still learns of trades from its own fills. Such a *heavy* client is therefore served from a queue.
-The queue collects the feed's updates, and sends them merged whenever its own `UpdateTimer` allows.
+The feed pauses between updates, and the pauses grow with the cost of sending. One client with hundreds of subscriptions
+could thus delay the feed for everybody. That client would still learn of trades early, from its own fills. Such a
+*heavy* client is therefore served from a queue. The queue collects the feed's updates, and sends them merged whenever
+its own `UpdateTimer` allows.
 
-A merged update is valid only for a subscriber that has received none of the updates that it merges, and all earlier
-ones. A subscription may therefore enter or leave the queue only while the queue is empty. Until the queue is empty, a
-new subscription gets its updates directly from the feed.
+A subscriber can apply a merged update only if it has received every earlier update, and none of those that were merged.
+A subscription may therefore enter or leave the queue only while the queue is empty. Until the queue is empty, a new
+subscription gets its updates directly from the feed.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from exchange.market_data.updates import InstrumentUpdate
 from exchange.runtime.times import MonotonicSeconds
 
 HEAVY_CLIENT_PERCENT = 25
-"""A client is heavy if it has more than this share of a port's subscriptions."""
+"""The percentage of a port's subscriptions above which a client is heavy."""
 
 _Client = TypeVar("_Client")
 

@@ -115,7 +115,10 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     day: TradingDay = msgspec.field(default_factory=TradingDay)
     resting: dict[int, _Order] = {}
     last_day_end: UtcNs = 0
-    """The time at which the previous trading day ended, or 0 if venue time has been set back since then."""
+    """The time at which the previous trading day ended.
+
+    It is 0 until the first day ends. Setting venue time back resets it to 0.
+    """
     tick_interval_ms: int = BASE_TICK_MS
     rules_number: int = FIRST_RULES
     halt_reasons: dict[int, str] = {}
@@ -259,7 +262,8 @@ class MarketDataDecoder:
             self._private.rules_number, self._rules = record.value, find_rules(record.value)
             if self._rules.publishes_marks and not had_marks:
                 self._start_marks()
-        # Skip an instrument that starts halted. The matcher announces it on the tape, and it is defined from there.
+        # Do not define an instrument here if it starts halted. The matcher announces such an instrument on the tape,
+        # and the decoder defines it from that record.
         elif isinstance(record, InstrumentSet) and not record.halted:
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
@@ -302,9 +306,9 @@ class MarketDataDecoder:
 
     def _on_tick(self, tick: clock.MatcherHeartbeat) -> None:
         self._roll_over(tick.tick_time)
-        # Publish a heartbeat once a second, but never in the middle of an event, because readers would take it for the
-        # event's end. A tick can arrive between two trades of one order, since the matcher's heartbeats and the tape
-        # are separate streams.
+        # Publish a heartbeat once a second. Skip it in the middle of an event, because readers take a heartbeat as the
+        # end of an event. A tick can arrive between two trades of one order, since the matcher's heartbeats and the
+        # tape are separate streams.
         if not self._state.is_mid_event and tick.tick * self._private.tick_interval_ms % _HEARTBEAT_INTERVAL_MS == 0:
             if self._marks.new_trades:
                 self._publish_marks()
@@ -418,9 +422,10 @@ class MarketDataDecoder:
             self._start_day(self._private.last_day_end)
 
     def _display(self, instrument: InstrumentState, position: int, side: Side, display: Display | None) -> None:
-        """Set the price and quantity that an order displays.
+        """Set the price and quantity that an order displays. `display` is None if the order displays nothing.
 
-        If they are unchanged, nothing is published. That is how an iceberg's hidden quantity stays hidden.
+        If the price and the quantity are unchanged, no price level is published. A change to only the hidden quantity
+        of an iceberg thus stays hidden.
         """
         resting = self._private.resting
         old = resting.get(position)
@@ -459,8 +464,8 @@ class MarketDataDecoder:
         self._outputs.append((self._destination, encode(record)))
 
     def _emit(self, record: MarketDataRecord) -> None:
-        # Reading `self.state` first adds the buffered trades to the summaries. A heartbeat does not use the summaries
-        # and is frequent, so it is applied to `_state` directly.
+        # The property `state` adds the buffered trades to the summaries before it returns. Heartbeats are frequent and
+        # do not use the summaries, so they skip that work and use `_state`.
         (self._state if type(record) is MarketHeartbeat else self.state).apply(record)
         self._outputs.append((self._destination, encode(record)))
 
@@ -480,7 +485,7 @@ def _define(listing: Instrument | ListingChanged, min_notional: tuple[int, int] 
 
 
 def _publish_reason(why: str) -> str:
-    """Return the public form of an operator's reason, which is one line."""
+    """Return an operator's reason as it is published: on one line, and cut to HALT_REASON_CHARACTERS."""
     line = re.sub(r"[\x00-\x20\x7f-\x9f]+", " ", why[: 10 * HALT_REASON_CHARACTERS]).strip(" ")
     return line[:HALT_REASON_CHARACTERS]
 

@@ -1,7 +1,8 @@
 """The market data feed of a process: follows the `market-data` streams and publishes their updates to listeners.
 
-The FIX port and the WebSocket API each use a feed. The feed changes its state and calls its listeners in one step. So
-if a subscriber takes a snapshot at any other time, the next update continues exactly from that snapshot.
+The FIX port and the WebSocket API each use a feed. The feed changes its state and calls its listeners in one
+synchronous step. A subscriber can therefore take a snapshot at any time outside that step, and the next update
+continues exactly from that snapshot.
 
 The feed does not wait until the `market-data` records are durable, which would cost a sync for each update. The decoder
 computes them from the durable tape, so it writes the same records again if a crash loses them (architecture, rule 3).
@@ -40,7 +41,7 @@ Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
 """Receives the updates by symbol. It must use them before it returns, and must not block."""
 
 _MAX_PENDING_RECORDS = 10_000
-"""The number of pending records at which the feed publishes at once, without waiting for its timer."""
+"""The number of pending records in one partition at which the feed publishes without waiting for its timer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,10 @@ class MarketDataLimits:
     conflation_ms: int = 0
     """The least interval between updates. With 0, updates are conflated only as far as the load demands."""
     market_data_stale_ms: int = 5_000
-    """Age of a partition's latest market data record at which subscribers are notified that its books are stale."""
+    """The age above which a partition's latest market data record is stale.
+
+    Subscribers are then notified that the partition's books are stale.
+    """
 
 
 class MarketDataFeed:
@@ -66,7 +70,10 @@ class MarketDataFeed:
         self._timer = UpdateTimer(self._publish, limits.conflation_ms)
         self.markets: dict[str, MarketState] = {}
         self.instruments: dict[str, InstrumentState] = {}
-        """By symbol, in the order of loading. If an instrument has moved, this is its state in the new partition."""
+        """The state of each instrument by symbol, in the order of loading.
+
+        If an instrument has changed partitions, this has its state in the new one.
+        """
         self.listeners: list[Listener] = []
 
     async def follow(self, partitions: Iterable[str]) -> None:
@@ -96,7 +103,7 @@ class MarketDataFeed:
         return [name for name in self.markets if self._readers[name].measure_age_ns(wall_ns, monotonic_ns) > limit_ns]
 
     def close(self) -> None:
-        """Stop publishing. The subscriptions end with their stream clients."""
+        """Stop publishing. The stream subscriptions stay open until their clients are closed."""
         self.listeners.clear()
         self._timer.cancel()
 
@@ -107,7 +114,7 @@ class MarketDataFeed:
             self._timer.request()
 
     def _publish(self) -> MonotonicSeconds | None:
-        """Apply the pending records and call the listeners. Return the time of the first call, or None if none."""
+        """Apply the pending records and call the listeners. Return when the calls began, or None if none was made."""
         began_s = None
         readers = [self._readers[partition] for partition in self.markets]
         while readers := [reader for reader in readers if reader.has_events]:
@@ -125,7 +132,7 @@ class MarketDataFeed:
 def select_updates(
     served: dict[str, InstrumentState], markets: Collection[MarketState], changes: Iterable[InstrumentUpdate]
 ) -> dict[str, InstrumentUpdate]:
-    """Return the updates to publish, and set `served` to each changed symbol's current state.
+    """Return the updates to publish, and store the current state of each changed symbol in `served`.
 
     An instrument that moves between partitions has a state in both. Its delisting from the old partition and its
     listing in the new one can arrive in either order. The current state is the one that is not delisted. If both or
@@ -176,8 +183,8 @@ class _PartitionReader:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
         now = monotonic_ns + self._time_offset
         # `now` estimates venue time. If this process was slow to read the last records, the estimate is too early by
-        # that delay. So use the wall clock if it is later, unless it is so far ahead that it must differ from venue
-        # time.
+        # that delay. So use the wall clock if it is a little later. If it is more than MAX_CLOCK_STEP_NS later, assume
+        # that venue time differs from the wall clock, and keep the estimate.
         if 0 < wall_ns - now <= MAX_CLOCK_STEP_NS:
             now = wall_ns
         return now - (self.state.time or self._first_time)
@@ -199,8 +206,9 @@ class _PartitionReader:
         if self._has_rewound:
             self._check_repeated(run.payloads[: self._next_position - run.first])
         self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
-        # Skip the records that the state already includes. The subscription starts at the checkpoint's input position,
-        # and the decoder's output for earlier input can be stored after that position.
+        # Skip the records that the state already includes. The subscription starts at the partition position up to
+        # which the checkpoint has read its input. Output that the checkpoint includes can be stored after that
+        # position.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._pending.append(record)
             self._latest_time = max(self._latest_time, _get_time(record))
@@ -238,7 +246,11 @@ class _PartitionReader:
         return self._complete_count > 0
 
     def apply_events(self) -> dict[str, InstrumentUpdate]:
-        """Apply the pending records up to the end of the last complete event, or up to the next change of units."""
+        """Apply the pending records that belong to complete events, and return the updates by symbol.
+
+        This stops early before an InstrumentRedefined, which may change the units. The next call starts with that
+        record.
+        """
         redefinitions = (at for at in range(1, self._complete_count) if type(self._pending[at]) is InstrumentRedefined)
         count = next(redefinitions, self._complete_count)
         records = self._pending[:count]

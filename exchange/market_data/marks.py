@@ -1,4 +1,4 @@
-"""The mark of each instrument: the volume-weighted median price of its recent trades between two participants.
+"""The mark of each instrument: the volume-weighted median price of its recent trades, excluding self-trades.
 
 A trade stops counting only when enough later volume has traded. Waiting, or making many tiny trades, therefore does not
 move the mark (docs/teaching/valuation.md).
@@ -111,7 +111,8 @@ class _RecentTrades(msgspec.Struct, array_like=True):
     def find_mark(self, symbol: str) -> MarkChanged:
         """Compute the mark: the volume-weighted median price of the latest minutes.
 
-        It takes as many minutes as are needed to match the combined volume of the BUSIEST_MINUTES busiest ones.
+        The required volume is the sum of the volumes of the BUSIEST_MINUTES busiest minutes. Minutes are included,
+        newest first, until their total reaches that volume.
         """
         with localcontext(EXACT):
             sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
@@ -141,7 +142,10 @@ class Marks:
 
     def __init__(self) -> None:
         self.new_trades: defaultdict[str, list[PublicTrade]] = defaultdict(list)
-        """By symbol: the trades not yet added to `_recent`. Each key is a symbol whose mark must be published."""
+        """By symbol: the trades not yet added to `_recent`.
+
+        The keys also say which marks must be published, so a symbol's list may be empty.
+        """
         self._recent: dict[str, _RecentTrades] = {}
 
     def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
@@ -189,7 +193,7 @@ class Marks:
         return msgspec.json.encode((sorted(self._recent.items()), list(self.new_trades)))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Restore from a snapshot, which has no marks if release 1.0 wrote it. Raises ValueError if it is malformed."""
+        """Restore from a snapshot. Raises ValueError if it is malformed. A snapshot from release 1.0 has no marks."""
         if _PART in parts:
             recent, changed = msgspec.json.decode(parts[_PART], type=tuple[list[tuple[str, _RecentTrades]], list[str]])
             self._recent = dict(recent)

@@ -50,12 +50,12 @@ class _State(msgspec.Struct, array_like=True):
         return bisect_left(self.day_ends, key, key=itemgetter(1))
 
     def find_set_back(self, key: TradeKey) -> UtcNs | None:
-        """Return the earliest time to which venue time was set back after a trade, if any."""
+        """Return the earliest time to which venue time has been set back since the trade `key`, or None."""
         return min((time for time, last_key in self.set_backs if key <= last_key), default=None)
 
 
 class _Day(msgspec.Struct, array_like=True):
-    """Summarizes an instrument's final trades of one trading day: a candle, its units, and the last trade."""
+    """Summarizes one trading day of an instrument: a candle, its units, and the last trade. Only final trades count."""
 
     statistics: PackedCandle
     units: Units
@@ -63,7 +63,10 @@ class _Day(msgspec.Struct, array_like=True):
 
 
 class _Final(msgspec.Struct, array_like=True):
-    """Summarizes an instrument's final trades. `summary.statistics` covers their last day, and `days` earlier days."""
+    """Summarizes an instrument's final trades, which are those that have left the window.
+
+    `summary.statistics` covers the latest day that has such trades. `days` has the days before it.
+    """
 
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
     days: list[_Day] = []
@@ -103,7 +106,10 @@ class StandingTrades:
         state.day_ends = [*earlier, (previous_end, state.last_key)][-_DAYS_KEPT:]
 
     def set_back(self, now: UtcNs, summaries: Mapping[str, TradeSummary]) -> Iterator[TimeSetBack]:
-        """Undo the day ends after `now`, and yield the records that update the summaries. This scans the window."""
+        """Handle venue time being set back to `now`, and yield the records that update the summaries.
+
+        A trading day that ended after `now` is open again. This scans the window.
+        """
         state = self._state
         state.day_ends = [day_end for day_end in state.day_ends if day_end[0] <= now]
         state.set_backs.append((now, state.last_key))
@@ -175,14 +181,17 @@ class StandingTrades:
         return final
 
     def _list_standing(self, newest_first: Iterable[bytes]) -> list[PublicTrade]:
-        """Return the given entries of the window with corrections applied and without busts, oldest first."""
+        """Decode entries of the window, and return the trades oldest first. Apply corrections, and leave out busts."""
         amended = self._state.amended
         return [trade for it in map(_decode_trade, newest_first) if (trade := amended.get(it.key, it)).quantity][::-1]
 
     def _summarize_day(
         self, final: _Final, trades: Sequence[PublicTrade]
     ) -> tuple[PackedCandle | None, PublicTrade | None]:
-        """Return the statistics of the current trading day and the previous close, given the window's trades."""
+        """Return the current trading day's statistics, and the last trade before that day (the previous close).
+
+        `trades` has the instrument's standing trades from the window.
+        """
         last_before = self._state.day_ends[-1][1] if self._state.day_ends else (0, 0)
         parts, previous_close = [], None
         for day in final.list_days():
@@ -221,9 +230,10 @@ def _count_until(trades: Sequence[PublicTrade], last: TradeKey) -> int:
 def _extend(
     first: Sequence[Candle], trades: Sequence[PublicTrade], final: TradeSummary, start: int | None = None
 ) -> PackedCandle | None:
-    """Merge the candles `first` and the later `trades` into one candle, in the units of `final`.
+    """Merge some candles and the trades that follow them into one candle. Return None if there is nothing to merge.
 
-    Return None if both are empty. The candle begins at `start`, or by default where its first part begins.
+    `first` has the candles. The result is in the units of the summary `final`. It begins at `start`, or by default at
+    the start of the first candle or trade.
     """
     parts = list(first)
     for units, group in groupby(trades, attrgetter("units")):

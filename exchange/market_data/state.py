@@ -52,7 +52,7 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class DisplayedLevel(msgspec.Struct, array_like=True, frozen=True, order=True, gc=False):
-    """The resting orders at one price: their total quantity and their number."""
+    """The resting orders at one price: the total quantity that they display, and their number."""
 
     price: int
     quantity: int
@@ -102,7 +102,7 @@ class InstrumentState(msgspec.Struct):
     - `time`: the time of the latest record that `sequence` counts, or 0.
     - `summary`: the statistics, closing prices, candles and latest trades.
     - `mark`: the price at which valuations count a position. No feed publishes it, so it does not count in `sequence`.
-    - `indication`: the indicative price and volume of an auction. It is None unless an uncross would trade.
+    - `indication`: the indicative price and volume of an auction, or None if no uncross would trade now.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     - `halt_reason`: the reason that was given with the current halt, if any.
     - `band_record`: the latest record that stated the price band and the auction's end. Until there is one, the field
@@ -141,7 +141,10 @@ class InstrumentState(msgspec.Struct):
 
     @property
     def status_reason(self) -> str | None:
-        """Why trading has stopped, as text for people. None if it has not, or if the schedule has stopped it."""
+        """Why trading has stopped, as text for people.
+
+        Only a halt, a volatility auction and the end of a contract have a reason. In any other case, this is None.
+        """
         if self.phase is TradingPhase.HALTED:
             return self.halt_reason or "Halted by the operator"
         if self.phase is TradingPhase.VOLATILITY_AUCTION:
@@ -309,7 +312,10 @@ class _UndecodedMarket(msgspec.Struct):
 
 
 def restore_summary(part: bytes, symbol: str) -> tuple[TradeSummary, int]:
-    """Decode only one instrument's summary and the market's `position` from MARKET_PART. Raises ValueError."""
+    """Decode only one instrument's summary and the market's `position` from MARKET_PART.
+
+    An unknown symbol has an empty summary. Raises ValueError if the part is malformed.
+    """
     market = msgspec.json.decode(part, type=_UndecodedMarket)
     if symbol not in market.instruments:
         return TradeSummary(), market.position

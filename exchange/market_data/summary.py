@@ -116,9 +116,13 @@ class TradeSummary(msgspec.Struct):
         self.last_dropped = {interval_s: min(start, now) for interval_s, start in self.last_dropped.items()}
 
     def add(self, trades: Sequence[PublicTrade], set_back_to: UtcNs | None = None) -> None:
-        """Add the instrument's next trades. If `set_back_to` is given, leave out the candles that begin after it."""
-        # Merge the trades of each second into one candle first, and add that. They fall into the same candle of every
-        # interval.
+        """Add the instrument's next trades.
+
+        `set_back_to` is a time to which venue time was set back. If it is given, do not open or change any candle that
+        begins later than that time.
+        """
+        # The trades of one second belong to the same candle, whatever the interval. So merge them first, and then add
+        # the result to the candle of each interval.
         for (units, _), group in groupby(trades, lambda trade: (trade.units, trade.time // SECOND_NS)):
             self.refine_units(units)
             added = Candle.of_trades(list(group))
@@ -146,7 +150,7 @@ class TradeSummary(msgspec.Struct):
                 self.candles[interval_s][index : index + 1] = [] if packed is None else [Candle.unpack(packed)]
 
     def find_candle(self, interval_s: int, start: UtcNs) -> Candle | None:
-        """Return the candle of an interval that begins at `start`, or None if none is kept."""
+        """Return the candle that begins at `start` and lasts `interval_s`, or None if no such candle is kept."""
         candles = self.candles[interval_s]
         if candles and candles[-1].start == start:
             return candles[-1]

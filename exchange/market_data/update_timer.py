@@ -1,8 +1,9 @@
 """Decides when the next market data update is published: at once, unless the load demands a pause (decision 57).
 
 An update costs time for each subscriber. If every change were sent at once, many subscribers of a busy market would
-take the CPU from the orders. The timer therefore measures how long each update takes, and keeps all of them within
-UPDATE_PERCENT of the time. The changes that arrive during a pause are conflated into the next update.
+take the CPU from the orders. The timer therefore measures how long each update takes. It adds pauses, so that the
+updates together take at most UPDATE_PERCENT of the time. The changes that arrive during a pause are conflated into the
+next update.
 
 The timer measures elapsed time, and not CPU time. On a machine without a free core, updates take longer, so the feed
 pauses for longer and leaves the CPU to the orders.
@@ -20,7 +21,10 @@ from exchange.runtime.times import MonotonicSeconds
 UPDATE_PERCENT = 20
 """The share of time that sending updates may take. Conflation keeps the rest free for orders and commands."""
 _SAVED_S = 0.1
-"""The seconds for which an unused share of time is saved up, to be spent on a burst of updates."""
+"""The most idle time that counts in favour of later updates.
+
+After a quiet period, a burst of updates can take about UPDATE_PERCENT of this time before it must pause.
+"""
 _LONGEST_PAUSE_S = 1.0
 """The longest pause before an update, however long the earlier ones took."""
 
@@ -39,10 +43,16 @@ class UpdateTimer:
         self._published_s: MonotonicSeconds = -self._interval_s
         self._tasks_began_s: MonotonicSeconds = 0.0
         self._paid_until_s: MonotonicSeconds = 0.0
-        """The earliest time for the next update. By then, the updates so far average UPDATE_PERCENT of the time."""
+        """The time at which the cost of the updates so far is back within UPDATE_PERCENT of the elapsed time.
+
+        The next update waits until then. The wait is capped at _LONGEST_PAUSE_S.
+        """
 
     def request(self) -> None:
-        """Publish as soon as the interval and the share allow, but not before the caller has returned."""
+        """Schedule a call of `publish` for the earliest time that `interval_ms` and UPDATE_PERCENT allow.
+
+        The call always comes from the event loop, and never from within this method.
+        """
         if self._timer is None:
             delay_s = max(self._published_s + self._interval_s, self._paid_until_s) - time.monotonic()
             self._timer = asyncio.get_running_loop().call_later(max(delay_s, 0), self.publish_now)

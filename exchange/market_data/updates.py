@@ -53,7 +53,8 @@ class InstrumentUpdate:
     - `trades` has every trade, in order.
     - `amendments` has every bust and correction. An amendment can refer to one of `trades`.
     - `is_new_instrument` means that the update does not continue an earlier update, so a subscriber needs a snapshot.
-    - `is_new_definition` is set if the instrument was listed, changed or delisted.
+    - `is_new_definition` is set if the instrument's definition or terms have changed, or if it was delisted or listed
+      again. A first listing sets `is_new_instrument` instead.
     - `is_new_band` is set if a `BandChanged` record was applied. A trade can also move the price band, but does not set
       this flag.
     """
@@ -108,7 +109,7 @@ class InstrumentUpdate:
 
     @property
     def is_new_result(self) -> bool:
-        """Whether the result was announced, replaced, held, withdrawn or paid."""
+        """Whether the contract's result was announced, replaced, withdrawn or paid, or its payment was put on hold."""
         old, new = self._old_terms, self.instrument.terms
         return old is not new and _RESULT(old) != _RESULT(new)
 
@@ -125,7 +126,11 @@ class InstrumentUpdate:
         self.trades += trades
 
     def merge(self, later: Sequence["InstrumentUpdate"]) -> "InstrumentUpdate":
-        """Return one update that combines this one with all `later` ones. The originals are not changed."""
+        """Return one update that combines this one with all `later` ones. The originals are not changed.
+
+        If any of them has `is_new_instrument`, or if the units have changed, they cannot be combined. The result is
+        then an empty update with `is_new_instrument` set.
+        """
         updates, instrument = [self, *later], later[-1].instrument if later else self.instrument
         if any(each.is_new_instrument for each in updates) or instrument.definition.units != self._old_units:
             restart = InstrumentUpdate(instrument)
@@ -220,14 +225,17 @@ class _Updates:
         self.by_symbol: dict[str, InstrumentUpdate] = {}
 
     def change_books(self, records: Sequence[BookChanged]) -> None:
-        """Apply consecutive book changes. They are nearly all the records, so they are batched by instrument."""
+        """Apply consecutive book changes.
+
+        Nearly all records are book changes, so this must be fast. It applies all changes of one instrument in one call.
+        """
         own: dict[str, list[BookChanged]] = defaultdict(list)
         for record in records:
             own[record.symbol].append(record)
         for symbol in own:
             self._get(symbol).change_book(own[symbol])
-        # Take the time from the record with the highest time, and then the position from the last record. The two
-        # records differ only if venue time was set back.
+        # Advance to the highest time, and then to the position of the last record. The last record has the highest
+        # time, unless venue time was set back.
         self._state.advance_to(max(records, key=attrgetter("time")))
         self._state.advance_to(records[-1])
 
@@ -262,9 +270,9 @@ class _Updates:
     def _start_day(self, record: TradingDayStarted) -> None:
         """Start a trading day, without turning back the time of any book.
 
-        The heartbeat that ends a day can arrive after the next day's first orders. The day's start time is then earlier
-        than a book's time. `MarketState.apply` still sets the book to the day's start time, because the decoder's
-        checkpoints must equal those of earlier releases. This method restores the book's later time for subscribers.
+        The heartbeat that ends a day can arrive after the next day's first orders. The day's start is then earlier than
+        a book's `time`. `MarketState.apply` turns that `time` back to the day's start anyway, because the decoder's
+        checkpoints must equal those of earlier releases. This method restores the later time for subscribers.
         """
         instruments = self._state.instruments
         times = {symbol: it.time for symbol, it in instruments.items() if it.summary.statistics is not None}

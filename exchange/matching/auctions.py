@@ -48,7 +48,8 @@ def _find_outcome_at(price: int, buys: Interest, sells: Interest) -> AuctionPric
 def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
     """Return (price, surplus) for each of the best limit prices, in ascending order of price.
 
-    The best prices are those with the most volume and, among these, the least surplus.
+    The surplus is demand minus supply. The best prices are those with the most volume and, among these, the surplus
+    that is closest to 0.
     """
     demand, supply = buys.market + sum(buys.levels.values()), sells.market
     best = -1, 0
@@ -74,7 +75,7 @@ def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> i
 
 
 def _move_towards(reference: int, outcome: AuctionPrice, buys: Interest, sells: Interest) -> int:
-    """Return the price nearest to the reference price at which the whole volume of `outcome` would still trade."""
+    """Return the price that is nearest to `reference` and still trades the whole volume of `outcome`."""
     rises = outcome.price < reference
     losing_side = buys if rises else sells
     lots, last_limit = losing_side.market, reference
@@ -121,8 +122,8 @@ def uncross(
     for order in _list_collected(instrument):
         live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
-    # A check during the auction may have started a running count of the open lots. Stop that count unless the
-    # instrument always needs it, because it slows down continuous trading.
+    # A check during the auction may have started a running count of the open lots. Counting slows down continuous
+    # trading, so stop it now, unless the instrument needs the count in every phase.
     market.count_open_lots(instrument)
 
 
@@ -146,7 +147,10 @@ def _cancel_too_large(market: Market, instrument: TradedInstrument, price: int, 
 
 
 def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
-    """Cancel the market buys that their participants cannot pay for at `price`. Return whether there were any."""
+    """Cancel the market buys that their participants cannot pay for at `price`. Return whether there were any.
+
+    The remaining market buys of credit-checked participants now reserve their cost at `price`.
+    """
     funds, unfunded = market.funds, []
     for order in instrument.waiting.market_buys.orders():
         if order.participant not in market.credit:
@@ -155,7 +159,8 @@ def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, l
             unfunded.append(order)
         else:
             funds.reprice(order, price)
-            # OpenLots caches a sum of the reservations. Update it, because the auction may yet be extended.
+            # OpenLots caches a sum of the reservations, so update that sum. It is read again if the auction is
+            # extended.
             market.recount(order)
     for order in unfunded:
         live.cancel(order, market.explain_unfunded(order))
@@ -195,14 +200,15 @@ def _collect_interest(instrument: TradedInstrument) -> tuple[Interest, Interest]
     """Return the buys and the sells that could trade in an uncross."""
     book, waiting = instrument.book, instrument.waiting
     market_buys, market_sells = _count_lots(waiting.market_buys), _count_lots(waiting.market_sells)
-    # Skip the levels that do not reach the best opposite price. Only opposite market orders can trade with them.
+    # A level that does not reach the best opposite price can trade only with market orders. Skip such levels if the
+    # opposite side has no market orders.
     bids = _collect_levels(book.bids, book.asks.best(), market_sells > 0)
     asks = _collect_levels(book.asks, book.bids.best(), market_buys > 0)
     return Interest(market_buys, bids), Interest(market_sells, asks)
 
 
 def _collect_levels(side: BookSide, best_opposite: int | None, takes_all: bool) -> dict[int, int]:
-    """Return the lots at each price that crosses the opposite side or, with `takes_all`, at every price."""
+    """Return the lots at each price that reaches `best_opposite`. If `takes_all` is true, include every price."""
     levels = {}
     for level in side.levels():
         if not takes_all and (best_opposite is None or side.sign * level.price < side.sign * best_opposite):

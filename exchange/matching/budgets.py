@@ -23,8 +23,8 @@ _BUY = Side.BUY  # looking up an enum member is slow
 class Budget(msgspec.Struct, gc=False):
     """A participant's funds in one asset, which it may spend in this partition.
 
-    `amount` is what it has not spent yet, and `reserved` is the part of `amount` that its live orders need. `reserved`
-    can briefly exceed `amount`, after the operator has lowered the funds or raised a fee.
+    `amount` is what the participant has not spent yet, and `reserved` is the part of `amount` that its live orders
+    need. `reserved` can briefly exceed `amount`, for example after the operator has lowered the funds or raised a fee.
     """
 
     amount: int = 0
@@ -43,7 +43,7 @@ class Budget(msgspec.Struct, gc=False):
 
     @property
     def unused(self) -> int:
-        """The part of the budget that no order has reserved, and that new orders may use."""
+        """The part of the budget that new orders may use. It is negative if the reservations exceed `amount`."""
         return self.amount - self.reserved
 
 
@@ -185,7 +185,7 @@ class Credit:
         A buy with a limit or a price bound has no entry, because it reserves funds at that price.
         """
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
-        """The requests that wait for funds, by log position, oldest first."""
+        """The requests that wait for funds or are queued behind one that does, by log position, oldest first."""
         self.parked_stops: OrderedDict[int, ParkedStop] = OrderedDict()  # a dict is slow to find its first entry
         """The triggered stops that wait for funds, by order position. The first to be triggered comes first.
 

@@ -33,7 +33,10 @@ from exchange.records.trading.trade_tape import (
 )
 
 REMEMBERED_ORDERS = 100_000
-"""The minimum number of recent ClOrdIDs remembered per participant (limit `remembered_orders`)."""
+"""The default of the limit `remembered_orders`.
+
+At least this many of a participant's latest ClOrdIDs are remembered, until they expire by age (id_aging.py).
+"""
 
 MOVED_ORDER = -2
 """Stored in place of an order position if the order was entered in another partition, before its instrument moved."""
@@ -45,7 +48,10 @@ A later request can use the ClOrdID of a remembered replace to refer to the orde
 """
 
 PAGE = 512
-"""The number of ClOrdIDs in one page, which is an immutable part of a snapshot. Changing it changes the format."""
+"""The number of ClOrdIDs in a full page. A page is an immutable part of a snapshot.
+
+Changing this number changes the snapshot format.
+"""
 
 OrderGroup = tuple[str, str, int]
 """The session, symbol and side of an order. A mass request selects orders by these three fields."""
@@ -170,7 +176,7 @@ class ClOrdIds:
 
     The history has two generations, and new IDs go into the younger one. When that holds N IDs (the limit
     `remembered_orders`), it becomes the older generation, and the previous older one is evicted. The history thus keeps
-    between N and 2N IDs, at the cost of one insertion for each. `id_aging.py` also evicts by age.
+    between N and 2N IDs, and each ID costs only one dict insertion. `id_aging.py` also evicts by age.
 
     An evicted generation is freed one entry at a time, because freeing it at once would stall the matcher for tens of
     milliseconds.
@@ -193,10 +199,10 @@ class ClOrdIds:
         self.parked_replaces: dict[str, int] = {}
         """Maps the ClOrdID of each replace that waits for funds to its order's position. `Credit` maintains it."""
         self.rejected_replaces: dict[str, int] = {}
-        """Maps the ClOrdID of each rejected replace to its order's position, oldest first.
+        """Maps the ClOrdID of each remembered rejected replace to its order's position, oldest first.
 
-        The history cannot serve for this, because an ID in the history counts as used. If the gateway did not admit a
-        replace, the member may use its ClOrdID again.
+        This is separate from the history, where every ID counts as used. Some of these IDs must stay free: if the
+        gateway did not admit a replace, the member may use its ClOrdID again.
         """
         self.younger = Generation(1)
         self.older = Generation(0)
@@ -204,7 +210,7 @@ class ClOrdIds:
         self._groups: dict[OrderGroup, dict[int, Order]] | None = None
 
     def is_used(self, cl_ord_id: str) -> bool:
-        """Return whether a live, parked or remembered order or request has this ClOrdID."""
+        """Return whether a ClOrdID belongs to a live order or a parked request, or is in the history."""
         return (
             cl_ord_id in self.live
             or cl_ord_id in self.younger.positions
@@ -237,7 +243,7 @@ class ClOrdIds:
         """Return the live orders by OrderGroup and then by position, in no defined order.
 
         A mass cancel is never throttled, so it must be cheap. With this index, it visits only the orders that it
-        cancels. The index is built on first use, so it costs nothing for a participant that sends no mass requests.
+        cancels. The index is built at the first call, so a participant that never needs it costs nothing extra.
         """
         if self._groups is None:
             self._groups = {}
@@ -295,7 +301,10 @@ class ClOrdIds:
                     younger.close_page()
 
     def _close_page(self, full: bool) -> None:
-        """Encode the younger generation's newest entries as a page. If it is `full`, make it the older generation."""
+        """Encode the younger generation's newest entries as a page.
+
+        If `full` is true, also evict the older generation. The younger one takes its place, and a new one begins.
+        """
         self.younger.close_page()
         if self._evicted.pages:
             self._evicted.pages.pop()
@@ -335,7 +344,11 @@ class ClOrdIds:
         return self.older.number > 1
 
     def position_of(self, cl_ord_id: str) -> int:
-        """Return the position of the order that a remembered ClOrdID refers to, MOVED_ORDER or NO_ORDER."""
+        """Return the position of the order that a ClOrdID in the history refers to.
+
+        Return MOVED_ORDER if that order was entered in another partition. Return NO_ORDER if the ClOrdID refers to no
+        order, or is not in the history.
+        """
         for generation in (self.younger, self.older):
             position = generation.positions.get(cl_ord_id)
             if position is not None:
@@ -431,8 +444,8 @@ def resolve_last_report(record: Trade | TradeAmended, order_position: int) -> Re
 def list_cl_ord_ids(ids: ClOrdIds, symbol: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return two lists of remembered ClOrdIDs, each oldest first.
 
-    The first has the IDs of orders in `symbol`. The second has the IDs that identify no order, such as those of
-    rejected requests.
+    The first has the IDs of orders in `symbol`. It also has every ID that is stored as MOVED_ORDER, because the symbol
+    of such an order is not known. The second has the IDs that identify no order, such as those of rejected requests.
     """
     orders, others = list[str](), list[str]()
     for cl_ord_id, position in (ids.older.positions | ids.younger.positions).items():

@@ -40,9 +40,10 @@ _BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Collateral:
-    """Computes reservations and fills for Funds in collateralized contracts, which are those with a `max_price`.
+    """The part of `Funds` that handles collateralized contracts, which are those with a `max_price`.
 
-    Prices are in ticks, and amounts are exact.
+    It computes what orders reserve, and applies their fills to the budgets. Prices are in ticks. Amounts are integers
+    with EXACT_DECIMALS decimal places.
     """
 
     def __init__(
@@ -94,14 +95,14 @@ class Collateral:
         return exposure.reserved - exposure.find_reservation(self._find_payout(participant, symbol), order)
 
     def is_affordable(self, order: Order, price: int | None, lots: int) -> bool:
-        """Return whether the unused budget covers `lots` of an incoming order at `price` (None: at any price)."""
+        """Return whether the unused budget covers `lots` of an incoming order at `price` (None: the worst price)."""
         participant, attributes = order.participant, order.attributes
         unused = self._credit[participant].budgets[self._instruments[attributes.symbol].quote_asset].unused
         claim = self.find_claim(participant, attributes, price, lots)
         return self.find_need(participant, attributes.symbol, claim) <= unused
 
     def count_affordable(self, order: Order, price: int, wanted: int) -> int:
-        """Return how many of `wanted` lots of an incoming order its participant's unused budget covers at `price`."""
+        """Return how many lots of an incoming order the unused budget covers at `price`, up to `wanted`."""
         if self.is_affordable(order, price, wanted):
             return wanted
         return bisect_left(range(1, wanted), True, key=lambda lots: not self.is_affordable(order, price, lots))
@@ -132,7 +133,7 @@ class Collateral:
         self.follow_position(participant, attributes.symbol)
 
     def follow_position(self, participant: str, symbol: str) -> None:
-        """Recompute what a participant's orders in a contract reserve, after their claims or its position changed."""
+        """Recompute what a participant's orders in a contract reserve, after a claim or the net position changed."""
         credit = self._credit[participant]
         if (exposure := credit.exposures.get(symbol)) is None:
             return
@@ -145,7 +146,7 @@ class Collateral:
             del credit.exposures[symbol]
 
     def spend(self, order: Order, price: int, lots: int, fee: int) -> None:
-        """Apply a fill to the budget. The position must already include the fill. `fee` is not negative."""
+        """Apply a fill to the budget. The net position must already include the fill. `fee` must not be negative."""
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
         payout_after = self._find_payout(participant, instrument.symbol)
         change = _find_budget_change(instrument, order, price, lots, payout_after) - fee

@@ -2,13 +2,15 @@
 
 A session is disconnected by a SessionDisconnected record, or when its gateway times out or restarts. The matcher may
 not read a clock (architecture, rule 1), so it counts time in base ticks of 100 ms, and each clock tick advances that
-count. All timers restart with each epoch. Gateways cannot send heartbeats while the partition is down, so a recovery
-would otherwise cancel every session's orders.
+count.
+
+All timers restart with each epoch, because gateways cannot send heartbeats while the partition is down. Without this
+restart, a recovery would cancel every session's orders.
 
 Each partition interleaves clock ticks and other records differently. If a session logs on again just as its grace
-period ends, one partition may cancel its orders, while another sees the logon first and keeps them. The gateway detects
-this from `canceled_for`, and tells the other partitions to cancel too. The cancel thus runs exactly once in every
-partition, or in none.
+period ends, one partition may cancel the session's orders, while another sees the logon first and keeps them. The
+gateway detects this from `canceled_for`, and tells the other partitions to cancel too. The cancel thus runs exactly
+once in every partition, or in none.
 """
 
 from collections.abc import Sequence
@@ -28,7 +30,8 @@ from exchange.runtime.times import UtcNs
 MAX_TRACKED_CONNECTIONS = 16
 """How many of a session's connections are remembered, each with the log position at which it began.
 
-A DisconnectCompleted for an older connection cancels nothing.
+A DisconnectCompleted for an old connection cancels the orders from before the next connection began. If that next
+connection is forgotten, nothing is canceled.
 """
 
 SessionKey = tuple[str, str]
@@ -47,9 +50,11 @@ class DueCancel(NamedTuple):
 class ConnectionState(msgspec.Struct, forbid_unknown_fields=True):
     """This partition's view of one session's connection.
 
-    `disconnected_at` is the tick count at the disconnect, or None while the session is connected. `canceled_for` is the
-    fencing token of the last connection for which cancel on disconnect has run. `connections` has the fencing token and
-    the start position of each later connection.
+    - `disconnected_at` is the tick count at the disconnect, or None while the session is connected. It also stays None
+      after a gateway's timeout, and after a disconnect that cancels no orders.
+    - `canceled_for` is the fencing token of the last connection for which cancel on disconnect has run.
+    - `connections` has the fencing token and the start position of each connection after that one. Only the latest
+      MAX_TRACKED_CONNECTIONS are kept.
     """
 
     fencing_token: int = 0
@@ -154,7 +159,10 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
         self.ticks_before_epoch = self.ticks
 
     def on_gateway_alive(self, name: str, instance_id: int) -> None:
-        """Record a gateway heartbeat. Sessions on an earlier instance of the gateway become disconnected."""
+        """Record a gateway heartbeat. If it comes from a new instance, the old instance's sessions are disconnected.
+
+        A late heartbeat from the previous instance is ignored.
+        """
         gateway = self.gateways.get(name)
         if gateway is None:
             gateway = self.gateways[name] = GatewayState(instance_id, self.ticks)
@@ -187,7 +195,7 @@ class ConnectionTracker(msgspec.Struct, forbid_unknown_fields=True):
     ) -> DueCancel | None:
         """Return the cancel on disconnect that a gateway has requested, or None if it has already run here.
 
-        The time of the cancel is recorded as `requested_at`.
+        `requested_at` becomes the session's `canceled_at`.
         """
         connection = self.state_of(participant, session)
         if completed.fencing_token <= connection.canceled_for:

@@ -46,12 +46,16 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import CancelReason, Requester
 
 SHORT_SEARCH = VISITS_PER_RECORD
-"""The most orders or price levels that a book search may visit for a participant whose search quota is used up."""
+"""The most orders or price levels that a short book search visits.
+
+A short search is not charged to the search quota. A participant that has used up this quota gets only short searches.
+"""
 
 MAX_SWEEP_LEVELS = 100
-"""The most price levels that are read to find the cost of a market order.
+"""The most price levels that are read to find the cost of a market buy.
 
-For an order that reaches deeper, the matcher asks the ledger for all the participant's free funds.
+If a buy reaches deeper, its cost is not known. The matcher then normally asks the ledger for all the participant's free
+funds.
 """
 
 MAX_REFILLS = 100
@@ -66,7 +70,7 @@ _BUY = Side.BUY
 
 
 class Executor:
-    """Makes every trade, and hands what remains of an order to LiveOrders."""
+    """Makes every trade of a live or incoming order, and hands what remains of the order to LiveOrders."""
 
     def __init__(self, market: Market, tape: TapeWriter, live: LiveOrders) -> None:
         self._market = market
@@ -125,7 +129,11 @@ class Executor:
     def find_sweep_cost(
         self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
     ) -> int | None:
-        """Return the exact cost of buying up to `lots` from the book now, or None if it takes too many price levels."""
+        """Return the cost of buying up to `lots` from the book now, including fees.
+
+        The cost has EXACT_DECIMALS decimal places, like a budget. Return None if the buy would reach more price levels
+        than the search may visit.
+        """
         max_levels = SHORT_SEARCH if self._must_search_briefly(participant) else MAX_SWEEP_LEVELS
         notional, visits = self._market.instruments[attributes.symbol].book.asks.find_notional(limit, lots, max_levels)
         self._charge_search(participant, visits)
@@ -243,10 +251,10 @@ class Executor:
     def _count_blocked_trade(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
     ) -> None:
-        """Count `taker` as blocked by the band if it reaches the best opposite price, and that is outside the band.
+        """Count `taker` as blocked by the band if the best opposite price is within its limit but outside the band.
 
-        The count is for monitoring. It is needed even in an instrument with volatility auctions, because some orders,
-        such as IOC orders, cannot start an auction.
+        The count lets monitoring detect a band that blocks all trading. Volatility auctions do not rule that out,
+        because some orders, such as IOC orders, cannot start an auction.
         """
         best = opposite.best()
         if best is None or instrument.band.lowest <= best <= instrument.band.highest:
@@ -259,9 +267,11 @@ class Executor:
     ) -> None:
         """Cancel the resting orders that are priced through the band and within the limit of `taker`.
 
-        An order is through the band if it is a bid above it or an offer below it. It can trade only in an auction, and
-        until then would block the orders behind it. So it stays only if `taker` can start an auction with it
-        (docs/reference/rules.md, orders through the band).
+        A bid above the band or an offer below it is **through the band**. Such an order can trade only in an auction,
+        and until then would block the orders behind it (docs/reference/rules.md, orders through the band).
+
+        Stop at the first order with which `taker` can start an auction, or which is in the self-trade group of `taker`.
+        Neither exception applies if `taker` is post-only.
         """
         market, now, attributes = self._market, self._tape.now, taker.attributes
         is_post_only = attributes.options is not None and attributes.options.post_only
@@ -278,7 +288,10 @@ class Executor:
             self._live.cancel(maker, CancelReason.THROUGH_BAND)
 
     def _cancel_unless_fillable(self, taker: Order, opposite: BookSide, limit: int | None, is_limited: bool) -> bool:
-        """Cancel a FOK or MinQty order that cannot trade its minimum at once. Return whether it was canceled."""
+        """Cancel a FOK or MinQty order that cannot trade its minimum at once. Return whether it was canceled.
+
+        The order is also canceled if the search of the book reaches its limit before it has found the minimum.
+        """
         lots = min(find_minimum(taker.attributes), taker.leaves)
         if not lots:
             return False
@@ -299,7 +312,10 @@ class Executor:
         return True
 
     def _limit_to_funds(self, taker: Order, limit: int | None, lots: int) -> int | None:
-        """Return a limit price in ticks, no worse than `limit`, at which a market order can afford `lots`."""
+        """Return a limit price in ticks, no worse than `limit`, at which a market order can afford `lots`.
+
+        None means any price. If the order cannot afford `lots` at any price, the result lets it trade nothing.
+        """
         funds = self._market.funds
         if self._market.instruments[taker.attributes.symbol].max_price is not None:
             return funds.collateral.find_affordable_limit(taker, limit, lots)
@@ -326,7 +342,8 @@ class Executor:
     def _admit_refill(self, maker: Order) -> bool:
         """Return whether an iceberg may be refilled, and charge its participant's quota if so.
 
-        An iceberg that may not be refilled trades its hidden quantity directly.
+        A refill is refused if the input record has caused MAX_REFILLS already, or if the quota is used up. The iceberg
+        then trades its hidden quantity directly.
         """
         if self._refills >= MAX_REFILLS:
             return False
@@ -377,7 +394,8 @@ class Executor:
     ) -> bool:
         """Start a volatility auction if only the band keeps `taker` from trading further.
 
-        Return False if `taker` has been canceled instead.
+        Return False if `taker` has been canceled instead, for example because it may not start an auction. Otherwise
+        return True, even if no auction was needed.
         """
         maker = opposite.first()
         if maker is None or not opposite.is_within(maker.price, limit):
@@ -433,7 +451,11 @@ class Executor:
         self._tape.write_reduced(order, is_resting)
 
     def _apply_fills(self, instrument: TradedInstrument, taker: Order, fills: Sequence[MakerFill]) -> None:
-        """Write a Trade for each of one or more fills, and move the completely filled orders to the history."""
+        """Write a Trade for each fill, and apply its effects. `fills` must not be empty.
+
+        The fills update `taker`, the net positions, the budgets and the reference price, and may trigger stops. A
+        completely filled order moves to the history.
+        """
         market, reference, band = self._market, instrument.reference, instrument.band
         price, fees = 0, NO_FEES
         for fill in fills:
@@ -465,9 +487,10 @@ class Executor:
     def _finish_fill(
         self, instrument: TradedInstrument, order: Order, price: int, lots: int, fee: Fee | None, trade: bytes
     ) -> None:
-        """Update the position and the budget for a fill of a live order, and move a filled order to the history.
+        """Update the net position and the budget after a fill of a live order.
 
-        The book must have applied the fill to the order already.
+        If the order is now completely filled, move it to the history. The book must have applied the fill to the order
+        already.
         """
         market = self._market
         if market.positions.since is not None:

@@ -29,7 +29,10 @@ class FeeRates(msgspec.Struct):
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
     carried: dict[tuple[str, str], int] = {}
-    """The exact amount of fees that has accrued but is not charged yet, by participant and asset. See fees.py."""
+    """The fees that have accrued but are not charged yet, by participant and asset. See fees.py.
+
+    Each sum has EXACT_DECIMALS decimal places. It is negative if the venue owes the participant.
+    """
 
     def state(self) -> FeeRatesSnapshot:
         """Return the state for a snapshot."""

@@ -1,8 +1,9 @@
 """The fees of fills (docs/venue/fees.md, decision 134).
 
-A fee is a whole number of minor units, and its exact amount rarely is. If the fraction were dropped, a member could
-size its fills to pay 1 cent for every 1.99 that it owes. The matcher therefore keeps, for each participant and asset,
-the **carried** sum: the exact fees of its fills, minus the fees that they have reported. For example, in cents:
+A fill reports its fee as a whole number of minor units, but the exact fee, before rounding, usually has a fraction. If
+the fraction were dropped, a member could size its fills to pay 1 cent for every 1.99 that it owes. The matcher
+therefore keeps the **carried** sum for each participant and asset: the exact fees minus the reported fees. For example,
+in cents:
 
     Exact fee   Reported   Carried
          1.96          1      0.96
@@ -79,10 +80,12 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
 
 
 def find_overdue_fees(market: Market, participant: str, instrument: TradedInstrument) -> int:
-    """Return the exact carried fees that a credit-checked participant's next buy must cover on top of its own cost.
+    """Return the carried fees that a credit-checked participant's next buy must cover on top of its own cost.
 
     One whole minor unit may stay carried, and any further whole units are overdue. If 3.4 cents are carried, 2 are
-    overdue. Without this rule, a buyer that always spends its whole budget would never pay them.
+    overdue. Without this rule, a buyer that always spends its whole budget would never pay its carried fees.
+
+    The result has EXACT_DECIMALS decimal places, like a budget.
     """
     carried = market.fees.carried.get((participant, instrument.quote_asset), 0)
     unit = EXACT_UNITS[instrument.quote_scale]
@@ -105,10 +108,11 @@ def _find_unreported(fee: Fee, price: int, lots: int, units: Units) -> int:
 def _collect(
     market: Market, instrument: TradedInstrument, order: Order, other: Order, rate: int, price: int, lots: int
 ) -> tuple[Fee, int]:
-    """Return the fee of an order's fill, and the participant's carried sum after it.
+    """Return the fee of an order's fill, and the participant's carried sum after that fill.
 
     The exact fee is rounded towards zero, and the fraction is added to the carried sum. Whole units of the sum are then
-    moved into the fee, as far as the participant has spare funds.
+    moved into the fee, but never into a rebate. If a budget pays the fee, they are limited to its spare funds.
+    Otherwise they are limited so that the fee does not exceed the trade's value.
     """
     asset, scale, stated_rate = instrument.quote_asset, instrument.quote_scale, _state_rate(instrument, rate)
     key, unit = (order.participant, asset), EXACT_UNITS[scale]
@@ -125,7 +129,7 @@ def _collect(
         elif order.attributes.side is _BUY and order.participant in market.credit:
             funds = _find_spare_budget(market, order, lots, cost=value + rounded)
         else:
-            funds = value - rounded  # collect at most the trade's value after the fee: a seller's proceeds
+            funds = value - rounded  # the fee must not exceed the trade's value, from which a seller pays it
         if funds >= unit:
             units = (carried if carried < funds else funds) // unit
             amount, carried = amount + units, carried - units * unit
@@ -157,7 +161,8 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
 def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> int:
     """Return the budget that a credit-checked buyer can spare for carried fees, after it pays `cost` for `lots`.
 
-    The funds that the unfilled part of the order still needs do not count as spare.
+    The funds that the unfilled part of the order still needs do not count as spare. The exception is an incoming market
+    order whose remainder is too expensive for the budget, or reaches too many price levels.
     """
     funds, attributes = market.funds, order.attributes
     spare = funds.find_budget(order.participant, attributes).unused - cost
@@ -180,7 +185,8 @@ def _find_spare_budget(market: Market, order: Order, lots: int, cost: int) -> in
 def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: int) -> int:
     """Return the budget that a participant can spare for carried fees after a fill in a collateralized contract.
 
-    The funds that the participant needs for collateral and for its open orders do not count as spare.
+    The funds that the participant needs for collateral and for its open orders do not count as spare. The exception is
+    an incoming market order whose remainder is too expensive for the budget. Nothing is set aside for that remainder.
     """
     collateral, attributes = market.funds.collateral, order.attributes
     is_live = order.position in market.participants[order.participant].live_positions
@@ -197,7 +203,7 @@ def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: i
 
 
 def _carry_only_zero_fee(market: Market, order: Order, rate: int, price: int, lots: int, is_live: bool) -> Fee | None:
-    """Return the fee of a fill under the rules before `carries_all_fee_fractions`, which old logs need.
+    """Return the fee of a fill under the rules without `carries_all_fee_fractions`, for the replay of old logs.
 
     Only a fee that is rounded to 0 is carried forward, and a fill is charged at most one unit of the carried sum.
     """

@@ -43,7 +43,10 @@ class Funds:
         return lots * find_lot_cost(instrument, attributes.side, price, rate)
 
     def count_affordable(self, order: Order, price: int, wanted: int) -> int:
-        """Return how many of `wanted` lots a credit-checked participant's unused budget covers at `price` ticks."""
+        """Return how many lots of an order its unused budget covers at `price` ticks, up to `wanted`.
+
+        The order's participant must be credit-checked.
+        """
         if self._instruments[order.attributes.symbol].max_price is not None:
             return self.collateral.count_affordable(order, price, wanted)
         unused = self.find_budget(order.participant, order.attributes).unused
@@ -78,7 +81,8 @@ class Funds:
     def reprice(self, order: Order, estimate: int | None = None) -> None:
         """Recompute the reservation of a credit-checked participant's live order, at the current fee rates.
 
-        A buy without a limit reserves at the price `estimate`, in ticks. If that is None, its price is estimated again.
+        A buy with neither a limit nor a price bound reserves funds at an estimated price. `estimate` is the new
+        estimate, in ticks. If it is None, `estimate_price` provides one.
         """
         estimates = self.credit[order.participant].estimates
         estimates.pop(order.position, None)
@@ -93,10 +97,10 @@ class Funds:
     def spend(self, order: Order, price: int, lots: int, fee: Fee | None) -> None:
         """Deduct a fill and a buyer's fee from a credit-checked participant's budget.
 
-        The participant's position must already include the fill.
+        The participant's net position must already include the fill.
 
         Rebates and the proceeds of a sale are not added to the budget: the ledger must book and grant them first. The
-        exception is the proceeds of a collateralized contract, which can be spent at once.
+        exception is a sale in a collateralized contract. Its proceeds are added at once, and its fee is deducted.
         """
         attributes = order.attributes
         instrument = self._instruments[attributes.symbol]

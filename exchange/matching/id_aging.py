@@ -4,17 +4,19 @@
 however slowly, they need more memory than a host has. So IDs also expire by age, and memory use depends only on the
 orders of recent days.
 
-A ClOrdID has no timestamp, because storing one would slow down every order. Whole generations age instead (see
-ClOrdIds). At a clock tick, the matcher notes the day on which it first sees a participant's younger generation. All IDs
-of the older generation were added by that day. If the same generation is still the younger one after
-`remembered_order_days` further whole days, the older one is evicted.
+A ClOrdID has no timestamp, because storing one would slow down every order. Instead, a participant's IDs are kept in an
+older and a younger generation (see ClOrdIds), and a generation ages as a whole. At a clock tick, the matcher notes the
+day on which it first sees a participant's younger generation. All IDs of the older generation were added on or before
+that day. If the same generation is still the younger one after `remembered_order_days` further whole days, the older
+one is evicted.
 
 The matcher counts the days on which it runs, and does not subtract dates. During an outage, a clock step or a scheduled
-holiday, a member cannot ask about its orders, so that time must not count. Any step to a later date counts as one day.
+holiday, a member cannot ask about its orders, so that time must not count. A change to a later date therefore counts as
+one day, however many days it skips.
 
 A participant's latest IDs are kept at any age. These are normally the last entries of its history. But when an
-instrument moves here, its IDs are appended to the history, however old they are. Aging then pauses for that participant
-until enough new IDs follow them.
+instrument moves to this partition, the IDs of its orders are appended to the history, however old they are. Aging then
+pauses for that participant until enough new IDs follow the moved ones.
 """
 
 from collections import deque
@@ -48,9 +50,9 @@ class AgingState(msgspec.Struct, forbid_unknown_fields=True):
     day: int = 0
     date: int = 0
     first_seen: dict[str, tuple[int, int]] = {}
-    """By participant: the number of its younger generation, and the `day` on which that was first seen.
+    """By participant: the `number` of its younger generation, and the `day` on which that generation was first seen.
 
-    A participant with too few IDs to forget any has no entry.
+    A participant has no entry if its aging is paused, or if it has so few IDs that all are kept at any age.
     """
     paused: dict[str, tuple[int, int]] = {}
     """The participants whose aging is paused, because an instrument's ClOrdIDs have moved here.

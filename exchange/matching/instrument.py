@@ -48,7 +48,7 @@ class Starter(msgspec.Struct, array_like=True, gc=False):
 
 
 class Auction(msgspec.Struct, gc=False):
-    """An auction in progress. `end` is its time limit, and `indicated` its last published price."""
+    """An auction in progress. `end` is its time limit, and `indicated` its last published indicative price."""
 
     end: UtcNs | None = None
     indicated: AuctionPrice | None = None
@@ -107,17 +107,17 @@ class TradedInstrument:
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.quote_scale = DEFAULT_QUOTE_SCALE
         self.fee_rates = NO_RATES
-        """The maker's and the taker's rate, unless a participant has its own."""
+        """The maker's and the taker's fee rate. A participant's own rates override them."""
         self.has_symmetric_fees = False
         self.units = units
         self.max_order_qty = max_order_qty
         """The largest quantity of an order (`largest_order`), in lots."""
         self.lot_quantity = find_lot_quantity(units)
-        """One lot, as an exact quantity."""
+        """The size of one lot, in units of 10**-36 of the base asset (see EXACT_DECIMALS)."""
         self.tick_value = find_tick_value(units)
-        """What one lot costs at a price of one tick, as an exact amount."""
+        """What one lot costs at a price of one tick, in units of 10**-36 of the quote asset (see EXACT_DECIMALS)."""
         self.max_position: int | None = None
-        """The largest long or short position of a participant, in lots. None if there is no limit."""
+        """The limit on each participant's long or short position, in lots. None if there is no limit."""
         self.max_price: int | None = None
         """The most that a collateralized contract can pay, in ticks. None for any other instrument."""
         self.terms = NO_TERMS
@@ -131,7 +131,11 @@ class TradedInstrument:
         self.reference = ReferencePrice()
         self.band = PriceBand(symbol, self.reference, price_band, rules)
         self.protection: int | None = None
-        """How far a market or stop order may trade from its starting price, in ticks (`price_protection`)."""
+        """How far a market or stop order may trade from its starting price, in ticks (`price_protection`).
+
+        The starting price is the stop price, or for a market order the best opposite price. The value is None if there
+        is no price protection, or if it is given as a percentage.
+        """
         self.protection_bps: int | None = None
         """The distance of price protection in basis points, if it is given as a percentage.
 
@@ -155,9 +159,10 @@ class TradedInstrument:
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
         self.has_auction_orders = False
-        """Whether the book may hold a market, at-the-opening or at-the-close order, which an uncross must cancel.
+        """Whether the book may hold a market, at-the-opening or at-the-close order.
 
-        The flag only saves a scan of the book. It may be True when there is no such order.
+        An uncross must cancel what is left of these orders. The flag only saves a scan of the book for them, so it may
+        be True when there is none.
         """
         self.book = book = Book()
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
@@ -191,7 +196,7 @@ class TradedInstrument:
         self.book.bids.is_changed = True  # recompute the indicative price, which depends on the reference price
 
     def set_volatility_auctions(self, length_s: int | None) -> None:
-        """Set the length of a volatility auction. With None, there are none, and the band rejects orders instead."""
+        """Set the length of a volatility auction. None turns these auctions off, so that the band rejects orders."""
         self.volatility_auction_s, self.band.has_volatility_auctions = length_s, bool(length_s)
 
     def set_rules(self, rules: Rules) -> None:
@@ -257,8 +262,9 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
     meets_book = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
     _, opposite = instrument.sides[side]
     start = opposite.best() if meets_book else None
-    # Measure the bound from the best opposite price or the reference price, whichever gives the tighter bound. Neither
-    # is safe alone: a single absurd order can set the best price, and one small trade can move the reference price.
+    # If price protection is a percentage, measure the bound from the best opposite price or the reference price,
+    # whichever gives the tighter bound. Neither is safe alone: a single absurd order can set the best price, and one
+    # small trade can move the reference price.
     if instrument.protection_bps is not None and (reference := _find_reference(instrument)):
         start = (min if side is Side.BUY else max)(start or reference, reference)
     return _protect(start, side, instrument)
@@ -272,7 +278,7 @@ def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument)
 
 
 def _find_reference(instrument: TradedInstrument) -> int:
-    """Return the reference price in ticks. Without one, return half of a contract's `max_price`, or else 0."""
+    """Return the reference price in ticks. Without one, return half of `max_price`, or 0 if that is not set either."""
     return instrument.reference.price or (instrument.max_price or 0) // 2
 
 

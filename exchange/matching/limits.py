@@ -1,4 +1,7 @@
-"""The matcher's `[limits]` keys. It receives them as records, and never reads the config (architecture, rule 1)."""
+"""The `[limits]` keys that apply to the matcher.
+
+The matcher receives them as records, and never reads the config (architecture, rule 1).
+"""
 
 from dataclasses import dataclass
 
@@ -20,7 +23,11 @@ class MatcherLimits:
     max_open_orders: int = 2_000
     """Maximum open orders per symbol partition, for a participant that has no `max_open_orders` of its own."""
     records_per_s: int = 5_000
-    """Records that a participant may cause per second and symbol partition. Further requests are THROTTLED."""
+    """Records that a participant may cause per second and symbol partition.
+
+    Beyond that rate, its new orders and replaces, for example, are rejected as THROTTLED. Cancels of single orders are
+    not.
+    """
     stall_timeout_ms: int = 3_000
     """Maximum lag of a symbol partition. Beyond it, new orders and replaces are rejected."""
     tick_interval_ms: int = 1_000

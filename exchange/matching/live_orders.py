@@ -36,10 +36,10 @@ class LiveOrders:
     def set_open_quantity(self, order: Order, lots: int) -> None:
         """Set a live order's open quantity to `lots`, and reserve funds for exactly that quantity.
 
-        - If `lots` is 0, the order is removed from its queue. Its `leaves` stays unchanged, because its report needs
-          it.
-        - If `lots` is less than `leaves`, the order is reduced, and keeps its time priority.
-        - If `lots` equals `leaves`, as for a new or a just filled order, only the reservation changes.
+        - If `lots` equals `leaves`, as for a new order or after a fill, only the reservation and OpenLots are updated.
+        - Otherwise, if `lots` is 0, the order is removed from its queue. Its `leaves` stays unchanged, because its
+          report needs that value.
+        - If `lots` is between 0 and `leaves`, the order is reduced, and keeps its time priority.
         """
         if not lots and order.leaves:
             order.level.side.remove(order)
@@ -112,9 +112,10 @@ class LiveOrders:
         self._market.participants[order.participant].remove_live(order)
 
     def revise(self, order: Order, attributes: OrderAttributes, returned: int = 0) -> None:
-        """Give a sandbox's scripted order new attributes, and add `returned` busted lots to its open quantity.
+        """Give a sandbox's scripted order new attributes.
 
-        An order that was filled becomes live again.
+        `returned` is a number of busted lots, which are added to its open quantity. An order that was filled becomes
+        live again.
         """
         ids, leaves = self._market.participants[order.participant], attributes.quantity - order.cum_qty + returned
         if order.position in ids.live_positions:

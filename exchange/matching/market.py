@@ -110,7 +110,7 @@ class Expiries:
             self._capacity = max(_MIN_CAPACITY, 2 * len(self._heap))
 
     def pop_due(self, latest: int) -> dict[int, Order]:
-        """Remove the live orders whose expiry is at most `latest`, and return them by position."""
+        """Pop the entries whose expiry is at most `latest`, and return their live orders, keyed by position."""
         due = {}
         while (expiry := self.earliest) is not None and expiry <= latest:
             if (order := self._find_order(heappop(self._heap))) is not None:
@@ -153,13 +153,14 @@ class Market:
         self.rules_number: int = FIRST_RULES
         """The value of the last rules record, which snapshots store. `rules` is derived from it."""
         self.instruments: dict[str, TradedInstrument] = {}
-        """By symbol, in creation order, including the delisted ones."""
+        """The instruments by symbol, in creation order, including the delisted ones."""
         self.participants: dict[str, ClOrdIds] = {}
-        """Each participant's orders, in creation order of the participants."""
+        """Each participant's orders and used ClOrdIDs. The participants are in creation order."""
         self.announced: dict[str, ResultAnnounced] = {}
         """The contract results that have been announced but not paid, by symbol.
 
-        When a contract moves to this partition, its result arrives before its listing.
+        A symbol here need not be in `instruments` yet. When a contract moves to this partition, its result arrives
+        before its listing.
         """
         self.closing_times: dict[str, UtcNs] = {}
         """The contracts' future closing times, by symbol. They are derived from the terms, so snapshots omit them."""
@@ -205,10 +206,10 @@ class Market:
         Snapshots omit it. A restored matcher starts with 0, which only causes one needless check of the deadlines.
         """
         self.is_large = False
-        """Whether the partition has at least LARGE_ORDERS live orders.
+        """Whether the partition had at least LARGE_ORDERS live orders at the last clock tick.
 
-        New orders with equal attributes then share one object, to save memory (shared_values.py). That changes no
-        output, so snapshots omit the flag.
+        If so, new orders with equal attributes share one OrderAttributes object, to save memory (shared_values.py).
+        That changes no output, so snapshots omit the flag.
         """
         self._creation_numbers: dict[str, int] = {}
         """The index of each symbol in `instruments`, as of the last `sort_for_reporting`."""
@@ -225,7 +226,7 @@ class Market:
         instrument.band.changed_symbols = self.changed_bands
 
     def set_rules(self, number: int) -> None:
-        """Follow the rules that a LimitSet with this value selects."""
+        """Switch the market and its instruments to the rules that `number`, the value of a rules record, selects."""
         self.rules_number, self.rules = number, find_rules(number)
         for instrument in self.instruments.values():
             instrument.set_rules(self.rules)
@@ -238,7 +239,11 @@ class Market:
         self.changed_bands.update((it.symbol, None) for it in self.instruments.values() if it.auction is not None)
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:
-        """Apply a `refdata` record sequenced at `now`. Ignore listings, gateway settings and None."""
+        """Apply a `refdata` record that was sequenced at `now`.
+
+        This method handles participants, accounts, the calendar, the rules and most limits. It ignores None and any
+        other record, such as a listing.
+        """
         match record:
             case ParticipantSet():
                 self._set_participant(record.participant)
@@ -289,15 +294,19 @@ class Market:
         return next((each for each in switches if each.covers(source.participant, source.session)), None)
 
     def consume_cl_ord_id(self, source: OrderSource, cl_ord_id: str, reject: Reject | None) -> None:
-        """Mark the ClOrdID of a rejected request or a mass cancel as used.
+        """Mark the ClOrdID of a mass cancel, or of a rejected request, as used.
 
-        Two kinds of reject mark nothing: that of a duplicate, and that of a request that the gateway did not admit.
+        `reject` is None for an accepted mass cancel. Nothing is marked if the request was rejected as a duplicate, or
+        if the gateway did not admit it.
         """
         if source.ids is not None and (reject is None or reject.consumes_cl_ord_id):
             source.ids.remember(cl_ord_id, NO_ORDER, None, self.remembered_orders)
 
     def is_parked(self, order: Order) -> bool:
-        """Return whether a live order waits for funds, and so has had no report yet."""
+        """Return whether a live order is a new one that waits for funds, and so has had no report yet.
+
+        Return False for a triggered stop that waits for funds.
+        """
         return order.level.side is self.instruments[order.attributes.symbol].waiting.parked
 
     def count_open_lots(self, instrument: TradedInstrument) -> None:
@@ -334,6 +343,8 @@ class Market:
         The reason is INSUFFICIENT_CREDIT if the ledger has reported that the account has no more free funds. That
         report must be from after the order arrived or was triggered. Otherwise the matcher knows only that this
         partition's budget is short, and the reason is INSUFFICIENT_CREDIT_IN_PARTITION.
+
+        Without the rule `names_partition_shortfall`, the reason is always INSUFFICIENT_CREDIT.
         """
         stop = self.credit[order.participant].parked_stops.get(order.position)
         since = order.position if stop is None else stop.position
@@ -387,14 +398,14 @@ class Market:
     def pop_expired_orders(self, now: UtcNs) -> list[Order]:
         """Return the GTD orders that are due at `now`, by OrderID."""
         due = self.expire_times.pop_due(now)
-        # Once the trading day has ended, `LiveOrders.end_day` expires the orders with a past ExpireDate, together with
-        # the Day orders. So include them only while the day lasts.
+        # Include the orders with a past ExpireDate, unless the end of the trading day is due. In that case
+        # `LiveOrders.end_day` is about to expire them, together with the Day orders.
         if self.day.next_end is None or now < self.day.next_end:
             due |= self.pop_past_dates(now)
         return sorted(due.values(), key=_ORDER_ID)
 
     def pop_past_dates(self, now: UtcNs) -> dict[int, Order]:
-        """Return the GTD orders whose ExpireDate precedes the trading day at `now`, by position."""
+        """Pop and return the GTD orders whose ExpireDate precedes the trading day at `now`, keyed by position."""
         return self.expire_dates.pop_due(self.day.find_date(now) - 1) if self.expire_dates else {}
 
     def live_orders(self) -> Iterator[Order]:

@@ -94,7 +94,10 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.runtime.times import UtcNs
 
 VERSION = 18
-"""Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
+"""The matcher's version.
+
+Increment it when the matcher's output or snapshot bytes change (docs/internals/decoder-versions.md).
+"""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
@@ -133,7 +136,7 @@ class Matcher:
         self._close_outs = CloseOutHandler(partition, market, tape, executor, self._stops, self._credit)
         self._listings = ListingHandler(market, tape, live, self._credit, self._phases)
         self._scripts = ScriptHandler(market, tape, live, executor, self._orders, self._mass_requests, self._amendments)
-        # A cache keyed by stream name. It is derived data, so snapshots omit it.
+        # A cache of each order stream's source, by stream name. It is derived data, so snapshots omit it.
         self._sources: dict[str, OrderSource] = {}
 
     @property
@@ -177,7 +180,7 @@ class Matcher:
 
     @property
     def activity(self) -> Activity:
-        """The orders and trades since this matcher was created, for inspection."""
+        """The counts of orders and trades since this matcher was created, for inspection."""
         return self._tape.activity
 
     @property
@@ -186,7 +189,10 @@ class Matcher:
         return self.activity.band_rejects.list_blocked(self.instruments, self._tape.now)
 
     def is_in_use(self, symbol: str) -> bool:
-        """Return whether an instrument has an open order, or may have a position. An unknown one has neither."""
+        """Return whether an instrument has an open order, or anyone may hold a position in it.
+
+        Return False for an unknown symbol.
+        """
         instrument, positions = self.instruments.get(symbol), self._market.positions
         return instrument is not None and (any(instrument.orders()) or positions.count_open_interest(symbol) != "0")
 
@@ -245,7 +251,11 @@ class Matcher:
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
-        """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
+        """Return the output for a quarantined record; see exchange.decoding.decoder.Decoder.
+
+        The output starts with a reject. A record of the credit stream also suspends the budgets that it may affect,
+        under the rule `suspends_budgets`. A clock tick still gets its heartbeat.
+        """
         outputs = self._tape.begin(position, now)
         _write_quarantine_reject(self._market, self._tape, stream, payload)
         if stream == CREDIT and self._market.rules.suspends_budgets:
@@ -304,7 +314,7 @@ class Matcher:
             self._connections.on_record(source, record, event_time)
 
     def _on_venue_record(self, stream: str, payload: bytes, now: UtcNs) -> None:
-        """Dispatch reference data, budget instructions, operator commands, epochs and gateway heartbeats."""
+        """Dispatch any record other than a session's record or a clock tick, such as reference data or a command."""
         if stream == reference_data.STREAM:
             self._on_reference_data(payload, now)
         elif stream == moved_orders.STREAM:
@@ -326,7 +336,7 @@ class Matcher:
                 self._market.connections.on_gateway_alive(stream.removeprefix(GATEWAY_STREAMS), alive.instance_id)
             else:
                 self._tape.write_input_rejected(stream)
-        elif stream.startswith(ORDER_STREAMS):  # the name lacks a participant or session
+        elif stream.startswith(ORDER_STREAMS):  # an order stream whose name lacks a participant or session
             self._tape.write_input_rejected(stream)
 
     def _on_reference_data(self, payload: bytes, now: UtcNs) -> None:
@@ -401,8 +411,8 @@ class Matcher:
 
     def _on_participant(self, participant: Participant) -> None:
         if participant.name in self._market.credit:
-            # Turning the credit check off executes parked orders, so first apply any expiry or phase change that is
-            # due.
+            # This record may turn the credit check off, which executes parked orders. So first apply any expiry or
+            # phase change that is due.
             self._phases.apply_deadlines()
         if ended := self._credit.on_participant(participant):
             self._orders.release(participant.name, ended)
@@ -422,10 +432,12 @@ class Matcher:
 
 
 def _write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payload: bytes) -> None:
-    """Reject a quarantined record without running the handler that it may have crashed.
+    """Reject a quarantined record without running its handler, which the record may crash.
 
-    Never raises, and changes no state.
-    An unreadable request, or a record that is not a member request, yields an InputRejected, which has no recipient.
+    A member request gets its usual kind of reject, and an operator command gets a CommandRejected. Any other record
+    gets an InputRejected, which has no recipient. So does a request that cannot be read or echoed.
+
+    This function never raises, and changes no state.
     """
     if operator_commands.is_command_stream(stream):
         tape.write_command_rejected(RejectReason.QUARANTINED, "")
@@ -440,7 +452,7 @@ def _write_quarantine_reject(market: Market, tape: TapeWriter, stream: str, payl
 
 
 def _reject_request(tape: TapeWriter, source: OrderSource, request: SessionRecord) -> bool:
-    """Write the response that rejects a request. Return False if there can be none."""
+    """Write the response that rejects a request. Return False if no response can be written for this record."""
     if isinstance(request, NewOrder):
         # Do not echo the price or quantity, which could crash the readers of the reject too.
         attributes = request.attributes

@@ -2,29 +2,34 @@
 
 The check uses two values for one lot of an order:
 
-- The **likely price** is the order's limit, or else the price that it would meet first.
+- The **likely price** is the order's limit price. For an order without one, it is the first price that the order would
+  meet.
 - The **worst cost** is what the lot costs at the worst price that the order can reach. For a buy, it is that price. For
   a sale of a collateralized contract, it is `max_price` minus that price.
 
-An order passes if its whole quantity is within the limit at the worst cost.
+An order passes if its whole quantity, valued at the worst cost, is within `max_notional`.
 
-That rule alone would trap a holder. With a `max_price` of 1, selling 1,000 at 0.01 would count as 990, even if it only
-closes a long position. So an order also passes if two things hold: all its lots are within the limit at the likely
-price, and the lots that open a position are within it at the worst cost. A position can be closed only once. An open
-order that needed this exemption therefore **claims** its part of the position, and later orders get only the rest.
+That rule alone could keep a member from closing a position. With a `max_price` of 1, selling 1,000 at 0.01 would count
+as 990, even if it only closes a long position. So an order also passes if both of these are within `max_notional`:
+
+- All its lots, valued at the likely price.
+- The lots that open a position, valued at the worst cost.
+
+A position can be closed only once. An open order that needed this exemption therefore **claims** its part of the
+position, and later orders get only the rest.
 
 While a stop or an at-the-close order waits, another order can close the position. So the waiting order is checked again
-when it enters the book, and **capped**: reduced to the position that is left. An order that is already in the book
-needs no second check. Another order can trade ahead of it only at a price that costs at least as much, and that other
-order has passed the check as if it opened a position.
+when it enters the book. If it fails then, it is **capped**: reduced to the position that is left. An order that is
+already in the book needs no second check. Another order may trade ahead of it and close the position. But that other
+order has passed the check as if it opened a position, and at a cost per lot that is at least as high.
 
-Outside a collateralized contract, there are two more cases:
+For an instrument that is not a collateralized contract, there are two more cases:
 
-- A buy without a limit or a price bound has no worst price while it waits for a trigger or an auction. It is checked
-  again when its price is known: at its trigger, or at the uncross.
-- A sale is checked only on entry and in a cancel/replace, when there may be no bids yet. So it is valued at no less
-  than the reference price, and no less than its stop price. Otherwise a sale whose price and quantity were swapped by
-  mistake would pass while there is no bid.
+- A buy with neither a limit price nor a price bound has no worst price while it waits for a trigger or an auction. It
+  is checked again when its price is known: at its trigger, or at the uncross.
+- A sale is checked only on entry and in a cancel/replace. There may be no bid then to show what it is worth. So it is
+  valued at the reference price or at its stop price, if either is higher than the likely price. Otherwise a sale whose
+  price and quantity were swapped by mistake would pass while there is no bid.
 """
 
 from collections import Counter
@@ -47,7 +52,8 @@ from exchange.runtime.times import UtcNs
 MAX_LEVELS = 100
 """The most price levels that are read to find a market order's worst price.
 
-An order that needs more levels is assumed to reach its price bound, or else the worst possible price.
+An order that needs more levels is assumed to reach its price bound. Without a bound, it is assumed to reach the worst
+price in the book, or any price in a collateralized contract.
 """
 _BUY = Side.BUY  # looking up an enum member is slow
 
@@ -55,7 +61,10 @@ _BUY = Side.BUY  # looking up an enum member is slow
 def check_max_notional(
     market: Market, participant: str, attributes: OrderAttributes, now: UtcNs, replaced: Order | None = None
 ) -> Reject | None:
-    """Return a reject if an order with these attributes exceeds the limit. For a cancel/replace, pass `replaced`."""
+    """Return a reject if an order with these attributes exceeds `max_notional`, otherwise None.
+
+    For a cancel/replace, `replaced` is the live order that it changes.
+    """
     if (limit := market.limits[participant].max_notional) is None:
         return None
     instrument, lots = market.instruments[attributes.symbol], attributes.quantity
@@ -83,7 +92,11 @@ def check_max_notional(
 
 
 def count_excess(market: Market, order: Order) -> int:
-    """Return the lots by which a stop or an at-the-close order exceeds the limit, just before it enters the book."""
+    """Check a stop or an at-the-close order against `max_notional` again, just before it enters the book.
+
+    Return 0 if it passes. Otherwise return the lots to take off it: all its open lots, except those that close a
+    position.
+    """
     participant, attributes = order.participant, order.attributes
     instrument = market.instruments[attributes.symbol]
     if (limit := _find_limit(market, participant)) is None:
@@ -105,9 +118,10 @@ def count_excess(market: Market, order: Order) -> int:
 
 
 def list_too_large(market: Market, market_buys: Iterable[Order], price: int) -> list[Order]:
-    """Return the market buys of an auction that exceed the limit at the auction price.
+    """Return the market buys of an auction that fail the `max_notional` check at the auction price.
 
-    They could not be checked fully on entry, because they had no worst price then.
+    They could not be checked fully on entry, because they had no worst price then. Lots that close a position do not
+    count. Buys of a collateralized contract are not checked again.
     """
     if not market.limits:
         return []
@@ -134,7 +148,7 @@ def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
     """Charge a participant's quota for a check that depends on all its open orders.
 
-    The charge covers every open order, although OpenLots caches its sums, so that most checks read far fewer.
+    The charge is for reading every open order. Most checks read far fewer, because OpenLots caches its sums.
     """
     records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
     market.quotas.charge(participant, Work.ORDERS, records, now)
@@ -146,7 +160,12 @@ def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int,
 
 
 def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: TradedInstrument) -> int:
-    """Return the likely price in ticks. For a sale, that is at least the price that buyers can be expected to pay."""
+    """Return the likely price in ticks.
+
+    For a sale, raise it to the best bid. Unless the instrument is a collateralized contract, also raise it to the stop
+    price and the reference price. Without the rule `every_sale_valued_at_reference`, that second step applies only to
+    some sales, or to none.
+    """
     _, opposite = instrument.sides[attributes.side]
     best = opposite.best()
     likely = find_likely_price(attributes, instrument, best)
@@ -185,7 +204,10 @@ def _is_for_continuous_trading(attributes: OrderAttributes, instrument: TradedIn
 def _find_worst_cost(
     market: Market, participant: str, attributes: OrderAttributes, replaced: Order | None, likely: int
 ) -> int:
-    """Return the most that one lot can cost, in ticks. Where that is not known, return the likely price."""
+    """Return the most that one lot can cost, in ticks.
+
+    If the order has no worst price, return `max_price` for a collateralized contract, and otherwise the likely price.
+    """
     instrument = market.instruments[attributes.symbol]
     if attributes.side is not _BUY and instrument.max_price is None:
         return likely  # a sale delivers the same quantity at any price, so a worse price costs no more
@@ -202,7 +224,8 @@ def _find_worst_cost(
 def _find_cost(instrument: TradedInstrument, side: Side, price: int) -> int:
     """Return the cost in ticks of one lot at `price`.
 
-    A price of 0 means that the order has no limit. In a collateralized contract, the lot then costs `max_price`.
+    A price of 0 means that the order can trade at any price. The cost is then `max_price` for a collateralized
+    contract, and 0 for any other instrument.
     """
     if instrument.max_price is None:
         return price
@@ -210,7 +233,11 @@ def _find_cost(instrument: TradedInstrument, side: Side, price: int) -> int:
 
 
 def _find_reach(market: Market, participant: str, attributes: OrderAttributes, bound: int | None) -> int | None:
-    """Return the worst price in ticks at which a market order can trade if it meets the book now, or None for any."""
+    """Return the worst price in ticks at which a market order can trade if it meets the book now.
+
+    `bound` is the order's price bound, if any. Return None if the order could reach any price, or if it finds nothing
+    to trade with.
+    """
     instrument, is_buy = market.instruments[attributes.symbol], attributes.side is _BUY
     _, opposite = instrument.sides[attributes.side]
     lots, price = attributes.quantity, None
@@ -220,9 +247,10 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
         if instrument.volatility_auction_s and not instrument.band.lowest <= level.price <= instrument.band.highest:
-            # This level is outside the band, so the order may start a volatility auction, and trade there at any price
-            # up to its price bound. A buy without a bound is checked again at the uncross, so count it only up to the
-            # top of the band now. A collateralized contract has no such second check, so there assume any price.
+            # This level is outside the band, so the order may start a volatility auction. There it can trade at any
+            # price up to its price bound. If it has no bound:
+            # - In a collateralized contract, assume any price, because the order is not checked again.
+            # - Otherwise the order is a buy, and is checked again at the uncross. For now, use the top of the band.
             return bound or (instrument.band.highest if instrument.max_price is None else None)
         if number == MAX_LEVELS:
             return bound or (opposite.worst() if instrument.max_price is None else None)
@@ -247,10 +275,12 @@ def _count_closable(
     limit: tuple[int, int],
     precedes_waiting: bool = False,
 ) -> int:
-    """Return how many lots of the participant's position an order can close, after the claims of its other orders.
+    """Return how many lots of the participant's position are left for an order to close.
 
-    `order` is None for a new order. With `precedes_waiting`, the order goes ahead of the stops and at-the-close orders
-    that are still outside the book, so their claims are ignored.
+    The lots that the participant's other orders claim are subtracted, so the result can be negative.
+
+    `order` is None for a new order. If `precedes_waiting` is true, the order goes ahead of the stops and at-the-close
+    orders that are still outside the book, so their claims are ignored.
     """
     instrument, is_buy = market.instruments[attributes.symbol], attributes.side is _BUY
     position = market.positions.net[instrument.symbol].get(participant, 0)

@@ -17,8 +17,8 @@ _BUY = Side.BUY  # looking up an enum member is slow
 class _Tally:
     """The cached result of `OwnOrders.add_up` for one measure: its two sums, and each order's share of them.
 
-    An order that changes is taken out of the sums and noted in `changed`. The next `add_up` measures it again, because
-    only then is the change sure to be complete.
+    An order that changes is taken out of the sums and noted in `changed`. It is not measured again at once, because the
+    caller of `set` may still be changing it. The next `add_up` measures it.
     """
 
     __slots__ = ("changed", "first", "second", "shares", "terms")

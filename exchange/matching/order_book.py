@@ -4,11 +4,11 @@ Each side keeps a circular doubly linked list of orders per price, oldest first,
 best last. The cost of adding, removing or matching an order is independent of the number of resting orders. Each level
 tracks its total lots, so a liquidity check visits levels rather than orders.
 
-Orders that wait for a trigger or an auction are outside the book, in queues of the same structure. They are never
-displayed.
+Some live orders wait outside the book, such as untriggered stops, and at-the-close orders before the closing auction.
+They are in queues of the same structure (WaitingOrders), and are never displayed.
 
-The level is the sentinel node of its list, so the first and last orders need no special case. Orders and levels are
-unlinked when they leave the book, because the matcher's process does not collect reference cycles.
+A price level is the sentinel node of its list, so the first and last orders need no special case. Orders and levels
+are unlinked when they leave the book, because the matcher's process does not collect reference cycles.
 """
 
 from __future__ import annotations
@@ -37,11 +37,14 @@ BELOW_ALL_PRICES, ABOVE_ALL_PRICES = 0, MAX_INT + 1
 
 
 class Order:
-    """An accepted order. `position` is the log position of the record that entered it, and forms the OrderID.
+    """An order that is accepted, or that waits for funds.
 
-    `price` is the limit in ticks: for a stop or market order its price bound, and 0 if there is none. `leaves` is
-    the unfilled lots, and `notional` the sum of price times quantity over its fills. While the order rests, only the
-    book may change these.
+    - `position` is the log position of the record that entered the order. The OrderID is formed from it.
+    - `price` is the limit price in ticks. A stop or market order has its price bound here, or 0 if it has no bound.
+    - `leaves` is the number of unfilled lots.
+    - `notional` is the sum of ticks times lots over the order's fills.
+
+    While the order rests, only the book may change `price`, `leaves` and `notional`.
     """
 
     __slots__ = (
@@ -92,7 +95,10 @@ class Order:
 
     @property
     def market_bound(self) -> int:
-        """The price bound of a market order or a triggered stop, or 0 for other orders. A cancel/replace keeps it."""
+        """The price bound of a market order, including a stop that has become one. A cancel/replace keeps it.
+
+        It is 0 if the order has no bound, or is of another type.
+        """
         return self.price if self.attributes.order_type == OrderType.MARKET else 0
 
     @property
@@ -113,17 +119,17 @@ class Order:
         return self.attributes.options is not None and self.attributes.options.is_scripted
 
     def set_overrides(self, overrides: bytes, status: OrdStatus | None) -> None:
-        """Store a sandbox's overrides for the fields and the OrdStatus(39) of the order's reports."""
+        """Set the field values that a sandbox overrides in the order's reports, and the OrdStatus(39) to report."""
         options = structs.replace(self.attributes.options or OrderOptions(), overrides=overrides, status=status)
         self.attributes = structs.replace(self.attributes, options=None if options == OrderOptions() else options)
 
     def keeps_priority(self, new: OrderAttributes) -> bool:
         """Return whether a cancel/replace to these attributes keeps the order's time priority.
 
-        Also return True if it ends the order, because the new quantity is no more than what has been filled.
+        Also return True for a replace that ends the order: one whose new quantity is at most the filled quantity.
         """
         old = self.attributes
-        if new.quantity <= old.quantity - self.leaves:  # the right side is `cum_qty`, inlined for speed
+        if new.quantity <= old.quantity - self.leaves:  # the subtraction is `cum_qty`, inlined for speed
             return True
         before, after = old.options, new.options
         if before and after and (after.stop_price != before.stop_price or 0 < before.max_floor < after.max_floor):
@@ -241,7 +247,10 @@ class BookSide:
         self.icebergs: set[Order] = set()
         """The resting icebergs, which `show` adds. No output may depend on the iteration order of this set."""
         self.is_changed = False
-        """Set by `add`, `remove` and `reduce`, so that an auction can tell when its indicative price is outdated."""
+        """Whether an auction must recompute its indicative price.
+
+        `add`, `remove` and `reduce` set it. TradedInstrument sets it when another input of that price changes.
+        """
 
     def add(self, order: Order) -> None:
         """Add an order at the back of its price level's queue."""
@@ -264,7 +273,7 @@ class BookSide:
         newest.next = level.prev = order
 
     def remove(self, order: Order) -> None:
-        """Remove a resting order. Raises KeyError if it was the only order at its price and is already removed."""
+        """Remove a resting order. Removing an order from the book a second time raises KeyError."""
         self.is_changed = True
         if self.icebergs:
             self.icebergs.discard(order)

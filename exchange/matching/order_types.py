@@ -70,7 +70,10 @@ TIMES_IN_FORCE: _Row = {
 
 
 def find_minimum(attributes: OrderAttributes) -> int:
-    """Return the fewest lots that an order may trade on entry: all of a FOK order, or else its MinQty, or else 0."""
+    """Return how many lots an order must trade on entry in order to trade at all.
+
+    For a FOK order, that is its whole quantity. For any other order, it is its MinQty, or 0 if it has none.
+    """
     if attributes.time_in_force == FILL_OR_KILL:
         return attributes.quantity
     return 0 if attributes.options is None else attributes.options.min_qty

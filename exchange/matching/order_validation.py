@@ -108,7 +108,7 @@ def validate_replace_attributes(
 
 
 def validate_band(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
-    """Check the price band. Return the reject reason, or None. It does not apply to a market order or a stop."""
+    """Check a limit order against the price band. Return the reject reason, or None. Other order types always pass."""
     if attributes.order_type != LIMIT or attributes.price is None:
         return None
     return RejectReason.PRICE_OUTSIDE_BAND if instrument.band.rejects(attributes.price, attributes.side) else None
@@ -124,8 +124,8 @@ def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -
     options = attributes.options
     if phase is _CONTINUOUS or options is None:
         return None
-    # An auction rejects MinQty, because no order trades on entry. It accepts a post-only order, even one that crosses
-    # the book, because an uncross has no aggressor. Only the rules of old logs reject that order.
+    # An auction rejects MinQty, because no order trades on entry. Under the rule `auction_accepts_post_only`, it
+    # accepts a post-only order, even one that crosses the book, because an uncross has no aggressor.
     if options.min_qty or (options.post_only and not instrument.rules.auction_accepts_post_only):
         return RejectReason.WRONG_PHASE
     return None
@@ -222,11 +222,15 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
 
 
 def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument) -> Reject | None:
-    """Return a reject if the value of the order's total quantity or peak is below the minimum, otherwise None."""
+    """Return a reject if an order's value is below `min_notional`, otherwise None.
+
+    An iceberg is valued by its peak, and any other order by its total quantity. An order passes if there is no price at
+    which to value it.
+    """
     if instrument.min_notional is None:
         return None
-    # Value the order at the best opposite price only if it can trade at once. In an auction, a single offer at a tiny
-    # price could otherwise put the value of every buy below the minimum.
+    # Use the best opposite price only for an order that meets the book now, in continuous trading. In an auction, a
+    # single offer at a tiny price could otherwise put the value of every buy below the minimum.
     waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
     best = None
     if instrument.phase is _CONTINUOUS and not waits:
@@ -259,14 +263,18 @@ def can_stay_open(attributes: OrderAttributes, instrument: TradedInstrument) -> 
 
 
 def find_likely_price(attributes: OrderAttributes, instrument: TradedInstrument, best_opposite: int | None) -> int:
-    """Return the price in ticks at which an order is valued, or 0 if there is none."""
+    """Return the price in ticks at which an order is valued.
+
+    A stop order without a limit price is valued at its stop price. For any other order, use the first of these that
+    exists: its limit price, `best_opposite` and the reference price. Return 0 if none does.
+    """
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
     return attributes.price or best_opposite or instrument.reference.price or 0
 
 
 def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:
-    """Return price times quantity in the quote asset, as (mantissa, decimals)."""
+    """Return the value of `lots` at `price` ticks. It is an amount of the quote asset, as (mantissa, decimals)."""
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     return price * tick_mantissa * lots * lot_mantissa, tick_decimals + lot_decimals
 
@@ -278,7 +286,10 @@ def describe_amounts(instrument: TradedInstrument, value: tuple[int, int], limit
 
 
 def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: int | None, price: int | None) -> Reject:
-    """Return a Reject, with the allowed range if the quantity (lots) or price (ticks) is outside it."""
+    """Return a Reject for `reason`, with details where there are any, such as the allowed range of prices.
+
+    `quantity` is in lots, and `price` in ticks.
+    """
     tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
     if reason is RejectReason.QUANTITY_TOO_LARGE:
         return Reject(reason, _describe_range(quantity, 1, instrument.max_order_qty, lot_mantissa, lot_decimals))

@@ -1,7 +1,7 @@
 """Each participant's position in each instrument, and the limit `max_position` (docs/reference/rules.md).
 
-A position is what the participant has bought minus what it has sold. It is kept as an exact quantity of the base asset,
-and not in lots, because the lot size can change.
+A position is what the participant has bought minus what it has sold. It is kept in units of 10**-36 of the base asset
+(see EXACT_DECIMALS), and not in lots, because the lot size can change.
 
 When an instrument moves to another partition, its trades stay in the old partition, and can still be busted there. So a
 position is kept as one sum for each partition in which the instrument has traded. The move sends the sums of the
@@ -37,7 +37,7 @@ class Positions:
         self.since: int | None = None
         """The log position from which trades count. It is None until the rule `counts_positions` applies."""
         self.net: defaultdict[str, defaultdict[str, int]] = defaultdict(lambda: defaultdict(int))
-        """The exact positions, by symbol and participant. A short position is negative."""
+        """The net positions by symbol and participant, in units of 10**-36. A short position is negative."""
         self._carried: dict[str, dict[str, dict[str, int]]] = {}
         """The part of `net` that comes from other partitions, by symbol, partition and participant."""
         self.incomplete: dict[str, None] = {}
@@ -53,16 +53,20 @@ class Positions:
         self.since, self.incomplete = cause, dict.fromkeys(listed)
 
     def add(self, symbol: str, participant: str, side: Side, quantity: int, cause: int) -> None:
-        """Change a position by an exact quantity on `side`, for a trade whose cause is at the log position `cause`.
+        """Add one side of a trade to a participant's position.
 
-        For a bust, `quantity` is negative. A trade from before `since` was never counted, and is ignored.
+        `quantity` is in units of 10**-36, like `net`. For a bust, it is negative. `cause` is the log position of the
+        trade's cause. A trade from before `since` is ignored, and so is its bust.
         """
         if self.since is not None and cause >= self.since:
             self.net[symbol][participant] += quantity if side is Side.BUY else -quantity
             self.changed[symbol] = None
 
     def carry(self, symbol: str, source: str, participant: str, quantity: int) -> bool:
-        """Set the sum of a participant's trades in the partition `source`. Return whether its position has changed."""
+        """Set the part of a participant's position that comes from the partition `source`.
+
+        Return whether the position has changed.
+        """
         carried = self._carried.setdefault(symbol, {}).setdefault(source, {})
         change = quantity - carried.get(participant, 0)
         carried[participant] = quantity
@@ -122,7 +126,7 @@ def check_max_position(
 ) -> Reject | None:
     """Return a reject if the participant would exceed `max_position` once `lots` on the order's side are filled.
 
-    `position` is the participant's current net position, as an exact quantity.
+    `position` is the participant's current net position, in units of 10**-36 like `Positions.net`.
     """
     assert instrument.max_position is not None
     is_buy = attributes.side is Side.BUY

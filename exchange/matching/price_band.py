@@ -3,10 +3,10 @@
 The band stops a mistyped price, or "fat finger", from trading. To do that it must know what the instrument is worth.
 That is the **reference price**. Price protection and auctions measure from it too.
 
-The reference price is normally the last trade price. After news that price is out of date, so the operator can set
+The reference price is normally the last trade price. News can make that price out of date, so the operator can set
 `reference_price` instead. The operator's price applies until a trade near it **confirms** it, and the last trade price
-then takes over again. Not every trade confirms it, because a trade with a forgotten order at the old price would then
-undo the operator's change. If the confirming trade is busted, the operator's price applies again.
+then takes over again. If any trade could confirm it, a trade with a forgotten order at the old price would undo the
+operator's change. If the confirming trade is busted, the operator's price applies again.
 
 The less the reference price can be trusted, the wider the band must be. The band has three states:
 
@@ -15,7 +15,7 @@ The less the reference price can be trusted, the wider the band must be. The ban
 - It is **wide** when the market may have moved without a trade: in an auction, and until the first trade after a
   listing, a halt or a new `reference_price`. It allows a normal jump in price, but still stops a mistyped price.
 - It is **held** while an order and the stops that it triggers execute, if the instrument has volatility auctions. In
-  such an instrument, the band limits trades instead of rejecting orders. If each of those trades moved the band, a
+  such an instrument, the band limits trades instead of rejecting orders. If every trade moved the band at once, a
   cascade of small steps could go any distance without an auction. So the band stays put until the last stop has
   executed.
 
@@ -86,7 +86,7 @@ class ReferencePrice:
         """The price that the operator has set as the instrument's `reference_price`, in ticks."""
         self.confirmation = Confirmation.NOT_NEEDED
         self.confirmed_at = 0
-        """The position of the confirming trade. It has a meaning only while the confirmation is RECEIVED."""
+        """The log position of the confirming trade's cause. It has a meaning only while `confirmation` is RECEIVED."""
 
     @property
     def price(self) -> int | None:
@@ -105,14 +105,15 @@ class ReferencePrice:
         self.operator_price = price
 
     def confirm(self, position: int) -> None:
-        """Note that the trade at the log `position` has confirmed the operator's price."""
+        """Note that a trade has confirmed the operator's price. `position` is the log position of its cause."""
         self.confirmation, self.confirmed_at = Confirmation.RECEIVED, position
 
     def restate_last_trade(self, position: int, price: int | None) -> None:
         """Reset the last trade price after a bust or a correction.
 
-        `position` and `price` are those of the last trade that is not busted. `price` is None if there is no such
-        trade.
+        `position` and `price` are the cause and the price of the last trade that is not busted. `price` is None if
+        there is no such trade. If that trade precedes the confirming trade, the operator's price awaits confirmation
+        again.
         """
         self.last_trade_price = price if position >= self.start else None
         if self.confirmation is Confirmation.RECEIVED and position < self.confirmed_at:
@@ -173,7 +174,7 @@ class PriceBand:
         """
         self.must_republish = False
         self.changed_symbols: dict[str, None] = {}
-        """The set to which the band adds its symbol when it may have changed.
+        """The set of symbols whose bands may have changed. This band adds its own symbol to it.
 
         Once the instrument is added to a market, this is `Market.changed_bands`.
         """
@@ -216,12 +217,15 @@ class PriceBand:
         if self.width_bps is None or maker.position > self.start:
             return self.is_in_wide_limits(maker.price)
         # The resting order was entered before the band became wide, so it may be a forgotten order at an outdated
-        # price. It confirms the operator's price only if it is within the ordinary band's width of that price.
+        # price. Apply a stricter test: its price must be within an ordinary band around the operator's price.
         lowest, highest = find_limits(operator_price, self.width_bps)
         return lowest <= maker.price <= highest
 
     def set_width(self, width_bps: int | None, position: int) -> None:
-        """Store the `price_band` of the listing at `position`. Call `ReferencePrice.set_operator_price` first."""
+        """Set the band's width from a listing's `price_band`. `position` is the log position of that listing.
+
+        Call `ReferencePrice.set_operator_price` first.
+        """
         self.width_bps = width_bps
         if width_bps is None or self.center is None or self._reference.confirmation is AWAITED:
             self.widen(position)
@@ -231,8 +235,10 @@ class PriceBand:
     def follow_trade(self, price: int) -> None:
         """Center the band on a trade in continuous trading. For an auction, call `follow_uncross` instead.
 
-        With volatility auctions, the band is held instead: its limits move only after the triggered stops have
-        executed.
+        Do nothing while the operator's price awaits confirmation.
+
+        With volatility auctions and the rule `holds_band_during_stops`, the band becomes HELD. Its limits then move
+        only after the triggered stops have executed.
         """
         if self.width_bps is None or self._reference.confirmation is AWAITED:
             return
@@ -269,7 +275,10 @@ class PriceBand:
         self.update()
 
     def update(self) -> None:
-        """Compute the state and the limits from the reference price and the phase. A held band moves again."""
+        """Recompute the state and the limits from `center`, the reference price and the phase.
+
+        The new state is WIDE or ORDINARY, so a band that was held is free to move again.
+        """
         self.changed_symbols[self._symbol] = None
         if self.center is None or self.width_bps is None or (self.is_in_auction and self.rules.has_wide_band):
             self.state = WIDE

@@ -17,7 +17,8 @@ from exchange.records.trading.bands import AuctionEnd, Band, BandRejects
 def publish_bands(market: Market, tape: TapeWriter) -> None:
     """Write a BandSet for each instrument whose band or auction end has changed.
 
-    An ordinary band that has only followed a trade needs no record, because readers derive that move from the trade.
+    A band in the state ORDINARY moves with each trade. Such a move needs no record, because readers derive it from the
+    trade.
     """
     # Sort the symbols, so that all replicas write the same output. A replica that has restored a snapshot may have
     # added them in another order.
@@ -35,8 +36,8 @@ def publish_bands(market: Market, tape: TapeWriter) -> None:
 def describe_band(market: Market, instrument: TradedInstrument) -> PublishedBand:
     """Return the band and the auction end to publish.
 
-    For an ordinary band, both limits are returned as 0. Each trade moves such a band, and that must not count as a
-    change to publish.
+    For a band in the state ORDINARY, both limits are returned as 0. Each trade moves such a band, and that must not
+    count as a change to publish. `publish_bands` fills in the limits.
     """
     if not market.rules.publishes_band or instrument.phase not in ACCEPTED:
         return None, None

@@ -35,7 +35,7 @@ VISITS_PER_RECORD = 20
 
 
 _BURSTS_NS = {work: 4 * SECOND_NS if work is Work.ORDERS else SECOND_NS // 4 for work in Work}
-"""The burst size of each quota, as the nanoseconds of unused quota that can be saved up.
+"""The burst size of each quota, in nanoseconds of its rate. One second is worth `records_per_s` records.
 
 The burst for orders can be large, because the gateway spreads orders over time. The other bursts are small, because a
 few requests can use up a whole burst at once, and stall the matcher meanwhile.
@@ -43,7 +43,7 @@ few requests can use up a whole burst at once, and stall the matcher meanwhile.
 
 
 class Usage(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
-    """How much of one quota was used at the sequencing time `time`.
+    """How much of one quota is used up, as of the sequencing time `time`.
 
     `debt` is the number of nanoseconds that the quota needs to refill completely.
     """
@@ -53,7 +53,10 @@ class Usage(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=Tru
 
 
 class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """A leaky bucket for each participant and kind of work. `now` is the sequencing time, which may step back."""
+    """A leaky bucket for each participant and kind of work.
+
+    The methods' parameter `now` is the sequencing time, which may step back.
+    """
 
     records_per_s: int = 0
     """The rate at which each quota refills. It is 0 until the limit is published, and nothing is throttled then."""
@@ -67,7 +70,7 @@ class Quotas(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         if participant not in self.usage:
             self.usage[participant] = [Usage(0, now) for _ in Work]
         usage = self.usage[participant][work]
-        if now != usage.time:  # refill only if time has moved; all records of a block have the same time
+        if now != usage.time:  # Time often has not moved, because all records of a block have the same time.
             if now > usage.time:
                 debt = usage.debt - (now - usage.time)
                 usage.debt = debt if debt > 0 else 0  # faster than `max`, and this runs for every order

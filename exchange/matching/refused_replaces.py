@@ -1,14 +1,14 @@
 """What is left of an order when its cancel/replace is rejected (docs/reference/rules.md, refused replaces).
 
 A cancel/replace has two halves: it cancels the old terms, and enters new ones. The venue may reject the new terms,
-because it is busy, or because of the market's state or a limit. But it has no such reason to reject a cancel. If it
-kept the order unchanged, a market maker would go on offering a price that it has tried to leave, and just when the
-market moves.
+because it is busy, or because of the market's state or a limit. But it has no such reason to reject a cancel. If the
+order stayed unchanged, a market maker would go on offering a price that it has tried to leave, and just when the market
+moves.
 
 So the half that takes risk away still applies, and the request is then called *refused*, as in `REPLACE_REFUSED`. From
-then on, the order trades no more than the request allows, at no worse a price, and no later. A lower quantity can be
-applied in place. Any other change would be a new order, so the order is canceled instead, as in Nasdaq's OUCH. A
-request that only adds risk leaves the order as it is.
+then on, the order must stay within the request's quantity, limit price and expiry. A lower quantity can be applied in
+place. A stricter price or an earlier expiry would need a new order, so the order is canceled instead, as in Nasdaq's
+OUCH. A request that only adds risk leaves the order as it is.
 
 There are two exceptions:
 
@@ -28,9 +28,10 @@ from exchange.runtime.times import UtcNs
 
 
 def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: TradingDay, now: UtcNs) -> int:
-    """Return how many of a live order's open lots it may keep after a refused cancel/replace. 0 cancels it.
+    """Return how many open lots a live order may keep after a refused cancel/replace. 0 means cancel the order.
 
-    `wanted` are the attributes that the replace would have given the order, or None if they could not be converted.
+    `wanted` are the attributes that the replace would have given the order. It is None if the replace's price or
+    quantity is not available in the instrument's current ticks and lots.
     """
     current = order.attributes
     is_stop = current.order_type in STOP_TYPES
@@ -54,7 +55,10 @@ def _has_stricter_limit(wanted: OrderAttributes, current: OrderAttributes) -> bo
 
 
 def _find_expiry(attributes: OrderAttributes, day: TradingDay, now: UtcNs) -> tuple[int, int]:
-    """Return an order's last trading day as YYYYMMDD, and its expiry time on that day. MAX_INT stands for none."""
+    """Return an order's last trading day as YYYYMMDD, and its expiry time on that day.
+
+    The day is MAX_INT if the order never expires. The time is MAX_INT if the order has no expiry time of its own.
+    """
     options = attributes.options or NO_OPTIONS
     if options.expire_time:
         return day.find_date(options.expire_time), options.expire_time

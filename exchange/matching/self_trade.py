@@ -3,8 +3,8 @@
 Only the incoming order's mode counts, so two modes never conflict. A self-trade group is always within one participant,
 so that no member can cancel another's orders by guessing a SelfMatchPreventionID.
 
-The operator can also set a mode for a whole participant, as a risk control. The matcher looks that mode up, and not the
-gateway. A change thus applies at once to every session, and to stops that are already waiting.
+The operator can also set a mode for a whole participant, as a risk control. That mode is looked up in the matcher, not
+in the gateway. A change thus applies at once to every session, and to stops that are already waiting.
 """
 
 from collections.abc import Mapping
@@ -16,7 +16,10 @@ from exchange.matching.order_book import BookSide, Order
 from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
 
 FILL_OR_KILL_LEVELS = 1_000
-"""The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""
+"""The most price levels that are checked before a FOK or MinQty order executes.
+
+This bounds the cost of an order that is then canceled without trading.
+"""
 
 FILL_OR_KILL_ORDERS = 10_000
 """The most resting orders that one search for self-trades visits.
@@ -26,7 +29,10 @@ The search is made before a FOK or MinQty order executes, and before an order st
 
 
 class Prevention(msgspec.Struct, frozen=True, gc=False):
-    """The mode of an incoming order, and its self-trade group: a participant's orders, or those with one ID."""
+    """The mode of an incoming order, and its self-trade group.
+
+    The group is all the orders of `participant`. If `self_trade_id` is set, it is only those of them with that ID.
+    """
 
     mode: SelfTradeMode
     participant: str
@@ -60,10 +66,10 @@ def find_prevention(
 def list_own_orders(
     taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
-    """Return the resting orders of the self-trade group of `taker` that it could reach in an uncross.
+    """Return the resting orders that `taker` could reach in an uncross and that are in its self-trade group.
 
-    Each is paired with the lots that are queued ahead of it and are outside the group. Also return the number of orders
-    visited.
+    Each is paired with the number of lots ahead of it that belong to orders outside the group. Also return the number
+    of orders visited. The search stops after `max_visits` orders.
     """
     own, ahead, visits = [], 0, 0
     for maker in islice(opposite.orders(), max_visits):
@@ -82,7 +88,8 @@ def search_minimum(
 ) -> tuple[bool, int]:
     """Return whether an incoming order would trade `quantity` lots before self-trade prevention stops or reduces it.
 
-    Also return the number of price levels or orders that the search has visited, at most `max_visits`.
+    Also return the number of visits: of resting orders or, if `prevention` is None, of price levels. The search gives
+    up and returns False if it needs more than `max_visits` visits, or more than FILL_OR_KILL_LEVELS levels.
     """
     if prevention is None:
         return opposite.search(limit, quantity, min(max_visits, FILL_OR_KILL_LEVELS))

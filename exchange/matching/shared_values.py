@@ -1,4 +1,4 @@
-"""Saves memory in large books, whose orders mostly repeat the prices and quantities of others."""
+"""Saves memory in large books: orders with equal values, such as prices and quantities, share one object."""
 
 from collections.abc import Callable
 from functools import lru_cache

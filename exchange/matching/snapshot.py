@@ -1,4 +1,8 @@
-"""The matcher's snapshot: one part for the changing state, and one immutable part per page of ClOrdID history."""
+"""The matcher's snapshot.
+
+One part holds the main state, and another the ConnectionTracker. Each closed page of the ClOrdID history and of the
+trade history is an immutable part.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
@@ -69,7 +73,10 @@ class BandSnapshot(msgspec.Struct, array_like=True, frozen=True, gc=False, forbi
     """
 
     confirmation: int | None = _NOT_NEEDED
-    """The position of the trade that confirmed the operator's price, or else `_NOT_NEEDED` or `_AWAITED`."""
+    """The log position of the input whose trade confirmed the operator's price.
+
+    Without such a trade, the value is `_NOT_NEEDED` or `_AWAITED`.
+    """
     held: tuple[int, int] | None = None
     """The limits of a held band."""
     next_phase: TradingPhase | None = None
@@ -105,10 +112,13 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     peaks: dict[int, int]
     """The peak of each iceberg in the book, by order position."""
     waiting: list[tuple[int, int, OrderSnapshot]]
-    """The orders outside the book, in queue order: (index of the queue, key in it, order)."""
+    """The orders outside the book, in queue order. Each is (index of its queue, its sort key in that queue, order)."""
     auction_end: UtcNs | None
     indicated: tuple[int, str, str] | None
-    """The last indicative price. Its volume and surplus are decimal text, because they can exceed 64 bits."""
+    """The auction's last indication: (price, volume, surplus).
+
+    The volume and the surplus are decimal text, because they can exceed 64 bits.
+    """
     starter: Starter | None
     max_price: int | None = None
     max_position: int | None = None
@@ -120,7 +130,7 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     band: BandSnapshot | msgspec.UnsetType = msgspec.UNSET
     """Omitted if all its fields have their defaults, as they do under the rules of release 1.4.
 
-    The audit of an old log compares its snapshots with those that release 1.4 wrote, which lack this field.
+    The snapshot then has the same bytes as one that release 1.4 wrote. The audit of an old log compares the two.
     """
 
 
@@ -139,12 +149,15 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     credit: dict[str, CreditSnapshot]
     changed_budgets: list[tuple[str, str]]
     adopted_ids: dict[str, int]
-    """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
+    """The number of adopted ClOrdIDs in the younger generation, for each participant that has any.
+
+    An adopted ClOrdID came from another partition with a moved instrument (see `ClOrdIds.adopt`).
+    """
     fees: FeeRatesSnapshot
     kill_switches: list[KillSwitchSet]
     limits: dict[str, ParticipantLimits]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
-    """The `amended` totals of the older and of the younger generation, for each participant that has any."""
+    """The `amended` totals of the older and the younger generation of ClOrdIDs, for each participant that has any."""
     schedule: AppliedSchedule | None
     rules: int = FIRST_RULES
     """The value of the last rules record. This field and those below have defaults, because release 1.0 lacks them."""

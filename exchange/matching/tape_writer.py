@@ -1,4 +1,4 @@
-"""Builds the tape records of one input record and numbers them. Counts orders and trades for monitoring."""
+"""Builds the tape records of one input record, and numbers the reports. Counts orders and trades for monitoring."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -114,9 +114,12 @@ class Activity:
 class TapeWriter:
     """Appends tape records to the output of the current input record, in the order of the calls.
 
-    The writer numbers the reports of each input with ordinals, which become the last part of their ExecIDs. A response
-    carries the reply route of its request, and a report of a change to an order carries the order's route. A method
-    that can write an order's terminal record returns its payload, which the ClOrdID history keeps.
+    The writer numbers the reports of each input record. That number is the field `ordinal`, and becomes the last part
+    of the ExecID. A response carries the reply route of its request. A report of a change to an order carries the
+    order's route.
+
+    The ClOrdID history keeps each order's terminal record. So a method that can write such a record returns the encoded
+    payload.
 
     The frequent records are built with positional arguments, which are faster than keywords.
     """
@@ -144,8 +147,9 @@ class TapeWriter:
     def write_accepted(self, order: Order, request: NewOrder, display: Display | None = None) -> None:
         """Write an OrderAccepted.
 
-        If the whole order joins the book at once, pass `display`, and do not call `end_entry`. This runs for every
-        order, so it inlines `_order_fields` and `_append`.
+        If the whole order joins the book at once, pass `display`, and do not call `end_entry`.
+
+        This method runs for every order, so it inlines `_order_fields` and `_append`.
         """
         self._last = record = OrderAccepted(
             self.cause,
@@ -322,8 +326,8 @@ class TapeWriter:
     def end_entry(self, order: Order) -> None:
         """End the tape event of an incoming order that stays live, and state what the order displays.
 
-        If the last record written is about this order, add that information to it and encode it again. A separate
-        record would be extra work for every reader of the tape.
+        If the last record written is about this order, add both facts to that record and encode it again. This saves
+        every reader of the tape an extra record. Otherwise write an OrderDisplayed, if the order is in the book.
         """
         last, display = self._last, _find_display(order)
         if isinstance(last, OrderChange) and last.order_position == order.position:
@@ -334,14 +338,17 @@ class TapeWriter:
             self.write_displayed(order)
 
     def write_displayed(self, order: Order) -> None:
-        """Write an OrderDisplayed for an order in the book. It does not count as a report, so it takes no ordinal."""
+        """Write an OrderDisplayed for an order in the book. It is not a report, so `ordinal` does not advance."""
         symbol, side = order.attributes.symbol, order.attributes.side
         self._append(OrderDisplayed(*self._header(), order.position, symbol, side, order.price, order.displayed), 0)
 
     # Responses
 
     def write_listed(self, source: OrderSource, request: MassStatusRequest, orders: Iterable[Order]) -> None:
-        """Write an OrderListed for each live order. This inlines `_order_fields` and `_append` for large lists."""
+        """Write an OrderListed for each of the live `orders`.
+
+        There may be many, so this method inlines `_order_fields` and `_append`.
+        """
         new, partly_filled = OrdStatus.NEW, OrdStatus.PARTLY_FILLED
         for order in orders:
             attributes = order.attributes
@@ -388,7 +395,7 @@ class TapeWriter:
     def write_order_rejected(
         self, source: OrderSource, request: NewOrder | InvalidOrder, reject: Reject, parked_at: int | None = None
     ) -> None:
-        """Write an OrderRejected. For a NewOrder in a known symbol, it echoes the attributes in the order's own units."""
+        """Write an OrderRejected. For a NewOrder in a known symbol, it echoes the attributes in the order's units."""
         echoed = request.attributes if isinstance(request, NewOrder) else request
         attributes = units = None
         if isinstance(request, NewOrder) and echoed.symbol in self._instruments:
@@ -428,7 +435,10 @@ class TapeWriter:
     def write_mass_response(
         self, source: OrderSource, request: MassRequest, orders: int, reject: Reject | None
     ) -> None:
-        """Write the MassCanceled or MassStatusReported that ends a mass request. `orders` is the number it affected."""
+        """Write the MassCanceled or MassStatusReported that ends a mass request.
+
+        `orders` is the number of orders that the request has canceled or listed.
+        """
         schema = MassCanceled if isinstance(request, MassCancel) else MassStatusReported
         record = schema(
             *self._response_fields(source, request),
@@ -464,7 +474,7 @@ class TapeWriter:
         self._append(InstrumentStateChanged(*self._header(), instrument.symbol, instrument.phase))
 
     def write_indicated(self, symbol: str, outcome: AuctionPrice | None) -> None:
-        """Write an AuctionIndicated. It does not count as a report, so it takes no ordinal."""
+        """Write an AuctionIndicated. It is not a report, so `ordinal` does not advance."""
         price, volume, surplus = outcome or (None, 0, 0)
         side = None
         if surplus:
@@ -492,7 +502,10 @@ class TapeWriter:
         self._append(record)
 
     def write_trade_amended(self, record: TradeAmended) -> None:
-        """Write a TradeAmended. It gets the `ordinal` 0, so it must be the first report of the current input."""
+        """Write a TradeAmended, which counts as two reports.
+
+        The caller builds it with `ordinal=0`, so it must be the first report of the current input.
+        """
         self._append(record, 2)
 
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
@@ -522,19 +535,19 @@ class TapeWriter:
         self._append(InputRejected(*self._header(), stream, detail))
 
     def write_budget_report(self, report: BudgetReport) -> None:
-        """Write a BudgetReported. It does not count as a report, so it takes no ordinal."""
+        """Write a BudgetReported. It is not a report, so `ordinal` does not advance."""
         self._append(BudgetReported(*self._header(), report), 0)
 
     def write_terms(self, instrument: TradedInstrument) -> None:
-        """Write a TermsSet. It does not count as a report, so it takes no ordinal."""
+        """Write a TermsSet. It is not a report, so `ordinal` does not advance."""
         self._append(TermsSet(*self._header(), instrument.symbol, instrument.terms), 0)
 
     def write_band(self, symbol: str, band: Band | None, auction_end: AuctionEnd | None) -> None:
-        """Write a BandSet. It does not count as a report, so it takes no ordinal."""
+        """Write a BandSet. It is not a report, so `ordinal` does not advance."""
         self._append(BandSet(*self._header(), symbol, band, auction_end), 0)
 
     def write_open_interest(self, instrument: TradedInstrument) -> None:
-        """Write an OpenInterestCounted. It does not count as a report, so it takes no ordinal."""
+        """Write an OpenInterestCounted. It is not a report, so `ordinal` does not advance."""
         self._append(OpenInterestCounted(*self._header(), instrument.symbol, instrument.open_interest), 0)
 
     def write_settled(self, symbol: str, price: tuple[int, int]) -> None:
@@ -606,7 +619,10 @@ class TapeWriter:
 
 
 def _find_display(order: Order) -> Display | None:
-    """Return what an order displays. It must be in the book or in a queue, or have no leaves."""
+    """Return the price and quantity that an order displays, or None if it is filled or waits outside the book.
+
+    An order with leaves must already have been placed, in the book or in a waiting queue.
+    """
     if not order.leaves or isinstance(order.level.side, OrderQueue):
         return None
     return order.price, order.displayed

@@ -36,7 +36,7 @@ class TradeHistory:
         self._amendments: dict[TradeKey, TradeAmended] = {}
         """Oldest amendment first."""
         self._final_prices: dict[str, TradePrice] = {}
-        """By symbol, the last trade that has left the window and is not busted."""
+        """By symbol, the price of the newest trade that has left the window. Busted trades do not count."""
 
     def is_too_old(self, key: TradeKey) -> bool:
         """Return whether a trade with this key would be older than the window of remembered trades."""
@@ -49,19 +49,28 @@ class TradeHistory:
         return None if payload is None else (_decode_trade(payload), self._amendments.get(key))
 
     def find_last_report(self, order_position: int) -> Trade | TradeAmended:
-        """Return the latest trade or amendment of an order that has a trade in the window. This scans the window."""
+        """Return an order's latest trade or amendment. This scans the window.
+
+        The order must have a trade in the window.
+        """
         trades = map(_decode_trade, self.window.search(msgspec.msgpack.encode(order_position)))
         last_trade = islice(_select_order(trades, order_position), 1)
         amendments = _select_order(iter(self._amendments.values()), order_position)
         return max(chain(last_trade, amendments), key=attrgetter("cause"))
 
     def find_last_price(self, symbol: str) -> TradePrice | None:
-        """Return an instrument's last trade that is not busted, or None. This scans the window back to that trade."""
+        """Return the price of an instrument's last trade that is not busted, or None if there is no such trade.
+
+        This scans the window back to that trade.
+        """
         prices = map(self._read_price, self.window.select(symbol))
         return next(filter(None, prices), self._final_prices.get(symbol))
 
     def has_changed(self, participant: str, since: int) -> bool:
-        """Return whether a participant may have had a trade or an amendment from the log position `since` on."""
+        """Return whether a participant has had a trade or an amendment from the log position `since` on.
+
+        Also return True if trades from that range have left the window, because the answer is then unknown.
+        """
         trades = (_decode_trade(payload) for _, payload in self.window.newest_first())
         recent: Iterator[Trade | TradeAmended] = chain(
             takewhile(lambda it: it.cause >= since, trades),
@@ -100,8 +109,8 @@ class TradeHistory:
             if symbol not in last_prices and (price := self._read_price(payload)):
                 last_prices[symbol] = price
         self._final_prices |= last_prices
-        # Drop only the amendments that are older than this page's last trade. An amendment has the latest totals of its
-        # two orders, and `find_last_report` needs those while any earlier trade is still in the window.
+        # Drop only the amendments that were made before this page's last trade. A later amendment may be the latest
+        # report of its two orders, even though its own trade has left the window. `find_last_report` then needs it.
         amendments, (last_cause, _) = self._amendments, _read_key(page.entries[-1])
         for old in list(takewhile(lambda key: amendments[key].cause < last_cause, amendments)):
             del amendments[old]

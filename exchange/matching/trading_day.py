@@ -22,7 +22,8 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
     def set(self, record: CalendarSet, now: UtcNs) -> None:
         """Apply a calendar record sequenced at `now`.
 
-        An end of day that has passed but was not applied yet is kept, because its orders are already due to expire.
+        If `next_end` has already passed, leave it for `roll_over` to process. That day's orders are already due to
+        expire, and the new calendar must not extend them.
         """
         self.time_of_day, self.zone, self.carried = self._rule.apply(record, now)
         if self.next_end is None or now < self.next_end:
@@ -34,7 +35,7 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         self._schedule(now)
 
     def roll_over(self, now: UtcNs) -> bool:
-        """Advance to the next trading day if the current one has ended at `now`. Return whether it does.
+        """If the current trading day has ended, advance to the day that contains `now`. Return whether it had ended.
 
         An outage of several days causes a single rollover, which expires all Day orders.
         """
@@ -49,7 +50,7 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         return to_date_number(day)
 
     def find_end(self, now: UtcNs) -> UtcNs:
-        """Return the end of the trading day that contains a time. Without a day end, it is local midnight."""
+        """Return the end of the trading day that contains `now`. If no day end is set, days end at local midnight."""
         _, end = self._rule.find_day(now)
         return end
 

@@ -2,7 +2,8 @@
 
 An auction stops continuous trading for everyone. So an order may start one only if it can stay until the uncross. The
 order can still be canceled, because the kill switch and cancel on disconnect must always work. A member could abuse
-this by starting an auction and then withdrawing. It is then **barred** from starting another.
+this by starting an auction and then withdrawing its order. Such a member can be **barred** from starting another one in
+that instrument on that day (see `update_bars`).
 
 An instrument with volatility auctions accepts any limit price, so an auction can reach a price far outside the band.
 That is either news or a mistake, and only the members know which. The auction is therefore extended, to let them
@@ -32,7 +33,7 @@ def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: in
 
 
 def is_barred(market: Market, instrument: TradedInstrument, order: Order, now: UtcNs) -> bool:
-    """Return whether the order's participant may cause no volatility auction in the instrument today."""
+    """Return whether the order's participant is barred from starting a volatility auction in the instrument today."""
     date = instrument.barred.get(order.participant)
     return date is not None and date == market.day.find_date(now)
 
@@ -46,7 +47,7 @@ def may_start_auction(market: Market, instrument: TradedInstrument, order: Order
 
 
 def start_auction(market: Market, instrument: TradedInstrument, order: Order, maker: Order, tape: TapeWriter) -> None:
-    """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
+    """Start a volatility auction. Call this when `order` would have traded with `maker` if there were no band."""
     end = _find_end(instrument, tape.now)
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
     # Record which order is to blame for the auction. Normally that is the incoming order. But blame the resting order
@@ -60,14 +61,14 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
 
 
 def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
-    """Extend an auction, instead of uncrossing it and entering `next_phase`.
+    """Extend an auction, and so postpone its uncross and the change to `next_phase`. Return whether it was extended.
 
-    Return False if it has been extended before, or if no time is left for an extension.
+    Do nothing if it has been extended before, or if no time is left for an extension.
     """
     auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
     if auction.is_extended or end <= tape.now:
         return False
-    # Extend an auction in its own phase, such as the opening auction, because the phase decides what happens to
+    # If an auction is in progress, such as the opening auction, stay in its phase. The phase decides what happens to
     # at-the-opening and at-the-close orders. If no auction is in progress, start a volatility auction.
     instrument.enter_phase(instrument.phase if instrument.phase.is_auction else TradingPhase.VOLATILITY_AUCTION, end)
     instrument.auction = Auction(end, starter=auction.starter, next_phase=next_phase)
@@ -77,7 +78,7 @@ def extend_auction(market: Market, instrument: TradedInstrument, next_phase: Tra
 
 
 def restart_extensions(market: Market, now: UtcNs) -> None:
-    """Give each extended auction its full time again after an outage, in which no member could respond."""
+    """Restart the time of each extended auction after an outage, because members could not respond during it."""
     for instrument in market.instruments.values():
         auction = instrument.auction
         if auction is not None and auction.is_extended and instrument.volatility_auction_s:
@@ -102,9 +103,9 @@ def note_replace(auction: Auction, order: Order) -> None:
 def update_bars(market: Market, instrument: TradedInstrument, has_two_parties: bool) -> None:
     """Update the barred participants after the trades of an uncross.
 
-    `has_two_parties` says whether any trade was between different participants. If so, all bars are lifted. If not, the
-    auction was pointless. The participant that caused it is then barred if it withdrew its order, or if the order on
-    the other side was also its own.
+    `has_two_parties` says whether any trade was between different participants. If so, all the instrument's bars are
+    lifted. If not, the auction was pointless. The participant that caused it is then barred if its order is no longer
+    live or was replaced, or if the order on the other side was also its own.
     """
     if has_two_parties:
         instrument.barred.clear()

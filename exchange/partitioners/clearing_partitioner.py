@@ -45,7 +45,10 @@ VERSION = 7
 
 _INPUT_STREAMS = (trade_tape.STREAM, reference_data.STREAM)
 _NOT_TRADES = encode_prefix(OrderAccepted), encode_prefix(OrderCanceled), encode_prefix(OrderReplaced)
-"""The encoded prefixes of the most frequent tape records. The ledger does not need them, so they are not decoded."""
+"""The encoded prefixes of three frequent kinds of tape record.
+
+The ledger does not need these records, so they are skipped without being decoded.
+"""
 _BUY = Side.BUY  # looking up an enum member is slow
 _STATE = "state"
 _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode

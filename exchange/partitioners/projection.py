@@ -74,7 +74,10 @@ class _State(msgspec.Struct, array_like=True):
     """The state of a projection. A snapshot from before release 1.2 has only the first field."""
 
     projected: int
-    """The number of records that have matched. It is in the snapshot so that the replicas' counts are compared."""
+    """The number of records that have passed the filter.
+
+    It is in the snapshot so that the comparison of the replicas' states covers it.
+    """
     announces_moves: bool = False
     entry: ProjectionEntry | None = None
     """The projection's config at the time of its latest output.

@@ -1,8 +1,8 @@
 """The user partitioner: splits a symbol partition's trade tape into one stream per participant.
 
-Each participant has one stream per symbol partition, in its user partition. A tape record goes only to the participants
-involved (architecture, sessions: delivery). A matcher heartbeat goes to each user partition once. The partitioner
-also copies the operator's news to the news streams.
+Each participant has one stream per symbol partition, in its user partition. A report goes only to the participant that
+it concerns (architecture, sessions: delivery). A contract's settlement goes to every participant. A matcher heartbeat
+goes to each user partition once. The partitioner also copies the operator's news to the news streams.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -121,8 +121,8 @@ class UserPartitioner:
                 try:
                     outputs.append((destination, encode(fill)))
                 except OverflowError:
-                    # Drop a malformed Trade. The taker's `ordinal` is the maker's plus one, and can thus exceed 64
-                    # bits.
+                    # The taker's `ordinal` is the maker's plus one. In a malformed Trade, that sum can exceed 64 bits.
+                    # Drop both fills then.
                     return ()
         return outputs
 

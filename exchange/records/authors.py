@@ -18,7 +18,7 @@ class Origin(StrEnum):
     SANDBOX = "sandbox"
     """A sandbox. It writes reference data when a client first uses a name, or when a sandbox rule requires it."""
     JOINING = "joining"
-    """The venue, on behalf of someone who becomes a participant with the join code."""
+    """The venue, on behalf of someone who uses the join code to become a participant."""
     USER = "user"
     """A Unix user's command."""
     TOKEN = "token"
@@ -27,7 +27,11 @@ class Origin(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Author:
-    """Who wrote a record. Only a user and a token have a name. `origin` is None if this release does not know it."""
+    """Who wrote a record.
+
+    `name` is empty unless the origin is USER or TOKEN. `origin` is None if the record has an origin that this release
+    does not know.
+    """
 
     origin: Origin | None
     name: str = ""

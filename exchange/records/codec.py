@@ -1,4 +1,4 @@
-"""Payload bytes: msgpack arrays of ints, strings, bytes, bools, None and nested arrays (architecture, rule 8).
+"""Payload bytes: msgpack arrays of ints, strings, bytes, bools, None, nested arrays and maps (architecture, rule 8).
 
 The first field is the kind. Records have no floats: a decimal number is a scaled integer, which `decimal_text` formats.
 """
@@ -11,10 +11,10 @@ import msgspec
 from exchange.records.kinds import Kind
 
 MAX_INT = 2**63 - 1
-"""The largest integer in a record, so that readers can use signed 64-bit integers. Only a Notional may be larger."""
+"""The largest integer in a record, except in a Notional. The limit lets readers use signed 64-bit integers."""
 
 MAX_SCALE = 18
-"""The most decimal places of a number: 10**18 is the largest power of ten that fits in a record."""
+"""The maximum number of decimal places. 10**18 is the largest power of ten below MAX_INT."""
 
 MAX_PAYLOAD_BYTES = 65_536
 """The maximum size of an input payload. A larger payload is rejected without being decoded.
@@ -36,7 +36,10 @@ class Payload(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unk
 
     @property
     def kind(self) -> Kind:
-        """The record's kind, for display and lookups. Dispatch on the class instead, which mypy can check."""
+        """The record's kind, for display and lookups.
+
+        Do not dispatch on it. Dispatch on the record's class, because mypy can check that.
+        """
         tag = self.__struct_config__.tag
         assert isinstance(tag, int)
         return Kind(tag)

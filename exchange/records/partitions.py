@@ -60,7 +60,7 @@ class PartitionKind(Enum):
 
 
 def has_consumers(partition: str) -> bool:
-    """Return whether external consumers may read a partition, and so may have saved positions in it.
+    """Return whether external consumers may read a partition. If so, they may have stored positions that refer to it.
 
     The built-in partitions are closed to consumers, because they hold tokens, passwords, FIX messages and snapshots.
     """

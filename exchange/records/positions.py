@@ -25,7 +25,10 @@ Count = NewType("Count", int)
 """A number of records, as opposed to a position."""
 
 Epoch = NewType("Epoch", int)
-"""The number of an epoch: the range of a partition between two sequencer starts. Counts from 1 and is never reused."""
+"""The number of an epoch. It counts from 1 and is never reused.
+
+An epoch is the range of a partition between two sequencer starts.
+"""
 
 
 Destination = tuple[str, str]

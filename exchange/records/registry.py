@@ -1,6 +1,7 @@
 """The schema of every record kind, for tools that read arbitrary streams.
 
-A reader of one stream uses that stream's decoder instead, which rejects the kinds that do not belong there.
+A reader of one stream uses that stream's own `decode_...` function instead, which rejects the kinds that do not belong
+in the stream.
 """
 
 from collections.abc import Callable, Mapping

@@ -19,7 +19,10 @@ ACCEPTS_DATE_TIME = Meta(extra={"accepts_date_time": True})
 """Marks a field of RFC 3339 text that may also be written without quotes, as a TOML date-time."""
 
 LISTED_PROBLEMS = 100
-"""The maximum number of problems that one error lists. Otherwise a small request could cause a very large reply."""
+"""The maximum number of problems that one error lists.
+
+Without this limit, a small request could cause a very large reply.
+"""
 
 _LONGEST_VALUE = 60
 
@@ -128,7 +131,11 @@ def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
 
 
 def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: bool = False) -> dict[str, Any]:
-    """Return the converted values that are not defaults. With `is_partial`, a required key may be missing."""
+    """Convert `values` to the types of the table's keys, and leave out those that equal their default.
+
+    Raises InvalidKeysError if a key is invalid, unknown, or required and missing. With `is_partial`, a required key may
+    be missing.
+    """
     keys = list_keys(model)
     problems: list[Problem] = []
     read = {}
@@ -219,7 +226,10 @@ def _read_value(key: Key, value: object) -> object:
 
 
 def _find_culprit(key: Key, value: object) -> object:
-    """Return the first invalid item of an invalid list or map, or else the whole value."""
+    """Return the part of an invalid value to show in the error message.
+
+    For a list or a map, that is its first invalid item, if it has one. In all other cases, it is the whole value.
+    """
     if isinstance(value, list) and key.is_list:
         return next((item for item in value if not _is_valid(key, [item])), value)
     if isinstance(value, dict) and key.is_map:

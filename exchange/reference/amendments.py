@@ -24,7 +24,7 @@ class AmendmentIndex:
         self.commands: dict[tuple[int, int], list[int]] = {}
         """By a trade's (cause, number), the partition positions of the commands that amend it, in ascending order."""
         self.end = 0
-        """The partition position below which every command has been added. The index's owner advances it."""
+        """The partition position below which every command has been added. The caller of `add` must advance it."""
 
     def add(self, stream: str, position: int, payload: bytes) -> None:
         """Index a record of one of the COMMAND_STREAMS, if it amends a trade. `position` is its partition position."""
@@ -38,7 +38,7 @@ class AmendmentIndex:
 
 
 def read_amendment_index(history: History, partition: str) -> AmendmentIndex:
-    """Read all of a symbol partition's commands. Raises LogError."""
+    """Return an index of all of a symbol partition's commands that amend a trade. Raises LogError."""
     index = AmendmentIndex()
     for stream in COMMAND_STREAMS:
         for record in history.stream_records(partition, stream):

@@ -52,7 +52,8 @@ _ALWAYS_COPIED = frozenset(schema for schema in get_args(OrderEvent) if issubcla
 }
 """The order events that are copied whenever their order is in scope.
 
-Cancels and rejects are not among them, because whether they are copied also depends on their reason.
+Cancels, rejects and ScriptedMessages are not among them. Whether those are copied also depends on their reason, or on
+`is_copied`.
 """
 _TAKEN_OVER = CancelReason.TAKEN_OVER
 
@@ -77,7 +78,7 @@ class Scope:
 
     @classmethod
     def of(cls, record: SessionSet) -> "Scope":
-        """Return the scope of a drop-copy session. If its settings list nothing, the scope is its own participant."""
+        """Return the scope of a drop-copy session. If its settings list nothing, the scope is the session's owner."""
         session = record.session
         accounts = frozenset(map(OwnedName, session.scope_accounts, record.account_owners))
         sessions = frozenset(map(OwnedName, session.scope_sessions, record.session_owners))
@@ -146,17 +147,17 @@ class ScopeHistory:
         return next(scope for since, scope in reversed(self._scopes) if since <= time)
 
     def has_all(self, records: Sequence[UserStreamPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
-        """Return whether every record of a batch from a participant's user stream gets a drop copy.
+        """Return True if a fast check shows that every record of a batch from a user stream gets a drop copy.
 
-        This is a fast check for the usual case, in which the whole participant is in scope. Each copy then names the
+        The check covers the usual case, in which the stream's whole `participant` is in scope. Each copy then names the
         record's own session. False only means that the records must be checked one by one.
         """
         scope = self.latest
         if participant not in scope.participants or not records:
             return False
         for record in records:
-            # Check the time of every record, and not just the first, because venue time can be set back. Records that
-            # are not reports have no `transact_time`, and fail this check.
+            # Check the time of every record, and not just the first, because venue time can be set back. A record
+            # without a `transact_time`, such as a heartbeat, fails this check.
             if getattr(record, "transact_time", -1) < self._since:
                 return False
             if type(record) in _ALWAYS_COPIED or (type(record) is OrderCanceled and record.reason is not _TAKEN_OVER):
@@ -177,7 +178,8 @@ class ScopeHistory:
     def has_settlement(self, record: UserStreamPayload, stream: str) -> TypeGuard[ContractSettled]:
         """Whether a record is a ContractSettled that gets a drop copy.
 
-        It does if, at the record's time, the scope included anything of the participant that owns `stream`.
+        It gets one if the scope at the record's time listed the participant that owns `stream`, or any of that
+        participant's accounts or sessions.
         """
         return isinstance(record, ContractSettled) and self.at(record.transact_time).reads(stream)
 
@@ -190,14 +192,15 @@ class ScopeHistory:
         return frozenset().union(*(scope.owners() for _, scope in self._scopes))
 
     def reads_since(self, stream: str) -> UtcNs:
-        """Return the earliest time at which a user stream may contain events in scope."""
+        """Return the time from which a user stream may contain events in scope. Call this only if `reads` is true."""
         return next(since for since, scope in self._scopes if scope.reads(stream))
 
     def sent_as(self, event: OrderEvent) -> str:
         """Return the order-entry session to name in a resent drop copy. It must be the same as in the original.
 
-        That is normally decided by the scope at the event's time. But a gateway learns of a new scope with a short
-        delay, so it may have sent the original under another scope. The other scopes are therefore tried too.
+        The scope at the event's time normally decides the session. But a gateway learns of a new scope with a short
+        delay, so it may have sent the original under another scope. So if the event is outside the scope of its time,
+        the other scopes are tried too.
         """
         for scope in (self.at(event.transact_time), *(scope for _, scope in self._scopes)):
             if (session := scope.reporting_session(event)) is not None:

@@ -34,8 +34,9 @@ def to_date_number(day: int) -> int:
 class DayRule(NamedTuple):
     """Defines the trading days from one calendar record until the next.
 
-    Days end `time_of_day` seconds after midnight in `zone`, or at midnight if that is None. `carried` is the day that
-    was in progress when the record took effect, as (day, end time). That one day may end at another time.
+    Days end `time_of_day` seconds after midnight in `zone`. If `time_of_day` is None, they end at midnight. `carried`
+    is the day that was in progress when the record took effect, as (day, end time). That one day may end at another
+    time.
     """
 
     time_of_day: int | None = None
@@ -60,8 +61,9 @@ class DayRule(NamedTuple):
     def apply(self, record: CalendarSet, now: UtcNs) -> "DayRule":
         """Return the rule that applies after a calendar record, which was sequenced at `now`.
 
-        The day in progress keeps its date, so that no date ends twice. It ends at the new time of day on that date. If
-        that time has already passed, it ends at the old time.
+        The day in progress keeps its date, so that no date ends twice. That day ends at the new time of day on its
+        date, or at the old time if the new one has already passed. A partition's initial record simply replaces the
+        rule.
         """
         rule = DayRule(record.calendar.day_end_s, record.zone)
         if record.initial:
@@ -110,8 +112,8 @@ class TradingCalendar(msgspec.Struct):
         return self._find_end(day - 1), self._find_end(day)
 
     def _find_end(self, day: int) -> UtcNs:
-        # Binary-search for the first time that belongs to a later day. This range contains it for any time zone and any
-        # time of the day end.
+        # Binary-search for the first nanosecond that belongs to a later day. It lies between `low` and `high`, whatever
+        # the time zone and the time at which days end.
         low, high = (day - 1) * DAY_NS, (day + 2) * DAY_NS
         return low + bisect_right(range(low, high), day, key=self.find_day)
 
@@ -141,7 +143,10 @@ def find_period(schedule: Schedule, time: UtcNs) -> ScheduledPhase:
 
 
 def _find_trading_days(schedule: Schedule, day: int, step: int) -> Iterator[int]:
-    """Yield the trading days from `day` on, forwards or backwards. A day is a number of days since 1970-01-01."""
+    """Yield the trading days from `day` on: forwards if `step` is 1, or backwards if it is -1.
+
+    A day is a number of days since 1970-01-01.
+    """
     holidays = frozenset(schedule.holidays)
     while True:
         if (day + _FIRST_WEEKDAY) % 7 in schedule.weekdays and to_date_number(day) not in holidays:

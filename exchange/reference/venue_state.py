@@ -47,9 +47,10 @@ SUBMITTER_ROLES = ("treasury", "administrator")
 
 
 class VenueState:
-    """The entities of a whole venue or of one partition, such as instruments and sessions, built from `records`.
+    """The entities, such as instruments and sessions, of a whole venue or of one partition. Built from `records`.
 
-    The dictionaries hold the latest record of each entity, by its name and in creation order.
+    Most dictionaries hold the latest record of each entity, by its name and in creation order. `accounts` and `assets`
+    keep the first record.
     """
 
     def __init__(self, records: Iterable[RefdataRecord | DefineAsset | None] = ()) -> None:
@@ -58,11 +59,11 @@ class VenueState:
         self.delisted: dict[str, InstrumentDelisted] = {}
         """The delisted instruments. A symbol is never both here and in `instruments`."""
         self.announced: dict[str, ResultAnnounced] = {}
-        """The announced results that have not been paid yet. If a payment is held, its record is a PaymentHeld."""
+        """The announced results that have not been paid yet. While a payment is on hold, the value is a PaymentHeld."""
         self.payment_delays: dict[str, int] = {}
         """By contract, the delay in seconds from its latest announcement to the payment.
 
-        It is empty until the rule `has_payment_controls` applies.
+        The dictionary is empty until the rule `has_payment_controls` applies.
         """
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""
@@ -70,7 +71,7 @@ class VenueState:
         """The latest settings of every instrument, whether it is listed or delisted."""
         self.instrument_defaults = NO_INSTRUMENT_DEFAULTS
         self.revised: set[str] = set()
-        """The symbols that were changed, delisted or moved since their first listing."""
+        """The symbols that were changed, delisted or moved since their first listing, or that were listed as halted."""
         self.identifiers: dict[tuple[str, str], str] = {}
         """The symbol for each identifier, by (kind, value), such as ("isin", "GB00BH4HKS39").
 
@@ -80,7 +81,7 @@ class VenueState:
         self.display_names: dict[str, str] = {}
         """The display name of each participant that has one."""
         self.naming: list[tuple[str, str]] = []
-        """Every name that was ever given, oldest first, as (participant, name). It includes display names."""
+        """Every name and display name that any participant has had, oldest first, as (participant, name)."""
         self.accounts: dict[str, AccountSet] = {}
         self.assets: dict[str, AssetSet] = {}
         self.sessions: dict[str, SessionSet] = {}
@@ -105,13 +106,13 @@ class VenueState:
         The ledger may still remember references (idempotency keys) under these names.
         """
         self.unshared_submitters: set[str] = set()
-        """The `submitters` that may have references of their own, because `shared_references` was once off."""
+        """The `submitters` that have ever had `shared_references` off, and so may have references of their own."""
         self.token_owners: dict[str, str | None] = {}
-        """The participant that last had each token name, even if it was revoked. None for an operator's token."""
+        """By token name, the participant that last had the token, or None for an operator. Includes revoked tokens."""
         self.token_hashes: dict[str, str] = {}
         """Maps the hash of every token secret, current or past, to the name of its token."""
         self.joining: JoiningOpened | None = None
-        """The terms on which anyone with the code can join. None while joining is closed."""
+        """The terms on which anyone with the join code can become a participant. None while joining is closed."""
         self.joined: set[str] = set()
         """The participants that have joined with a code."""
         self.safe_mode: SafeModeSet | None = None
@@ -123,7 +124,7 @@ class VenueState:
 
     @property
     def is_new(self) -> bool:
-        """Whether the venue has never been started. The first start always publishes the limits."""
+        """Whether the venue has never been started. It then has no limits, which the first start always publishes."""
         return not self.limits
 
     @property
@@ -140,7 +141,11 @@ class VenueState:
         return {record.token_hash: record.token for record in self.tokens.values()}
 
     def apply(self, record: RefdataRecord | DefineAsset | None) -> None:  # noqa: PLR0912
-        """Apply the next record. Ignore None, and a record about an entity that does not exist."""
+        """Apply the next record.
+
+        None is ignored. So is a record that delists an unknown instrument, disables an unknown session, or marks an
+        unknown participant as joined.
+        """
         match record:
             case InstrumentSet():
                 self._list(record)
@@ -259,7 +264,7 @@ class PlanBuffer:
         self._uncommitted: list[RefdataRecord] = []
 
     def add(self, record: PlanRecord) -> list[RefdataRecord]:
-        """Take the next record of the plan log. Return the records of the plan that it commits, if any."""
+        """Take the next record of the plan log. If it is a PlanCommitted, return that plan's records, otherwise []."""
         if isinstance(record, NoticesSent):
             return []
         if not isinstance(record, PlanCommitted):

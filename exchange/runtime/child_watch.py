@@ -4,9 +4,9 @@ from exchange.runtime.operating_system import read_activity
 
 CHECK_INTERVAL_S = 0.5
 _IDLE_CPU_S = 0.005
-"""The CPU time between two checks, in seconds, below which a child counts as idle.
+"""A threshold in seconds. A sleeping or stopped child is idle if it has used less CPU time since the last check.
 
-It is above 0 because an idle child may still poll for its parent's exit.
+The threshold is above 0 because an idle child may still poll for its parent's exit.
 """
 
 
@@ -35,7 +35,7 @@ class ChildWatch:
         return self._checks * CHECK_INTERVAL_S >= self._overdue_s
 
     def on_output(self) -> None:
-        """Record that the child has written something. It may have been asleep only because its pipe was full."""
+        """Restart the idle count, because the child has written something. It may have been waiting on a full pipe."""
         self._idle_checks = 0
 
     def check(self) -> str | None:

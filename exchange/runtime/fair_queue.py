@@ -32,7 +32,7 @@ class FairQueue:
         self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
         self._turns = 0
         self._last_turns: dict[str, int] = {}
-        """By holder: the value of `_turns` at its latest turn. Cleared whenever the queue becomes idle."""
+        """The value that `_turns` had at each holder's latest turn. Cleared whenever the queue becomes idle."""
 
     @property
     def is_busy(self) -> bool:
@@ -48,7 +48,8 @@ class FairQueue:
     async def take_turn(self, holder: str) -> AsyncIterator[None]:
         """Wait for a turn, and keep it until the `async with` block ends.
 
-        If a slot is free, entering the block does not yield to the event loop. Leaving the block never yields.
+        If a slot is free and the holder has no other request, entering the block does not yield to the event loop.
+        Leaving the block never yields.
         """
         granted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(holder, deque()).append(granted)

@@ -85,9 +85,12 @@ def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
 
 
 def check_writable(directory: Path) -> None:
-    """Raise OSError unless this user can write a file in a directory, or create the directory. Leaves no file."""
-    # Leave a symbolic link unresolved, so that the probe fails if the link is dangling. A later mkdir would fail too,
-    # because it cannot create a link's target.
+    """Check that this user can write a file in `directory`. Raises OSError if not. Leaves no file behind.
+
+    If the directory does not exist yet, check its nearest existing parent instead.
+    """
+    # Leave a symbolic link unresolved, so that the probe fails if the link is dangling. It should fail, because mkdir
+    # cannot create a link's target.
     if not directory.is_symlink():
         directory = directory.resolve()
     existing = next(filter(os.path.lexists, (directory, *directory.parents)))

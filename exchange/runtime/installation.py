@@ -4,8 +4,8 @@ The process still has its old code in memory, but fails whenever it needs a file
 console, or a child process that answers a query.
 
 The installer writes a file named RECORD, which lists each installed file with its hash. The process reads that list
-once, at its start. Each check then looks at the next few files, and hashes those with a new ctime. A file that was only
-touched therefore raises no alarm.
+once, at its start. Each check then looks at the next few files, and hashes those with a new ctime. Only a different
+hash counts as a change, so a file that was merely touched raises no alarm.
 
 Bytecode is not watched, because RECORD has no hashes for it. Nor is an editable checkout, which has no RECORD beside
 it, and whose files are meant to change.
@@ -50,8 +50,8 @@ class Installation:
     def find_change(self) -> str:
         """Describe a change to the installed files, or return "" if none is found.
 
-        The installation of another release is noticed at once. A single changed file may take several calls, because
-        each call checks only _FILES_PER_CHECK files.
+        The installation of another release is noticed at once. It may take several calls to notice a single changed
+        file, because each call checks only _FILES_PER_CHECK files.
         """
         if self._record is None or not self._files:
             return ""
@@ -69,7 +69,7 @@ class Installation:
                 self._files.rotate(-1)
         except (FileNotFoundError, NotADirectoryError) as error:
             return f"{error.filename} has been removed"
-        except OSError:  # an error such as a lack of descriptors does not show a change, so skip the file
+        except OSError:  # other errors, such as a lack of descriptors, do not mean that the file has changed
             self._files.rotate(-1)
         return ""
 

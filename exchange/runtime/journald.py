@@ -1,8 +1,8 @@
 """Gives each line of output a priority if it goes to systemd-journald, so that `journalctl -p warning` finds it.
 
 journald reads a prefix such as `<4>` as the priority of a line, and strips it. Any other reader would show the prefix.
-So it is added only if the stream is the socket that JOURNAL_STREAM names (systemd.exec(5)). It is not enough that this
-variable is set, because a program whose output is redirected inherits it too.
+So the prefix is added only if the stream is the socket that JOURNAL_STREAM names (systemd.exec(5)). It is not enough
+that this variable is set, because a program whose output is redirected inherits the variable too.
 """
 
 import io
@@ -28,7 +28,7 @@ class Priority(IntEnum):
 
 
 def is_journald(descriptor: int) -> bool:
-    """Return whether systemd has connected a descriptor to journald."""
+    """Return whether systemd has connected `descriptor` to journald."""
     if (stream := os.environ.get("JOURNAL_STREAM")) is None:
         return False
     try:

@@ -42,7 +42,7 @@ _PEER_CREDENTIALS = struct.Struct("3i")
 """`struct ucred`: process ID, user ID and group ID."""
 _libc = ctypes.CDLL(None, use_errno=True)
 _MAX_ADDRESS_BYTES = 103
-"""The longest path of a Unix socket on every platform. Linux allows 107 bytes, and macOS 103 (unix(7))."""
+"""The longest Unix socket path that works on every platform. Linux allows 107 bytes, and macOS 103 (unix(7))."""
 _MAX_DESCRIPTORS = 2**20
 """The limit on open files that a process asks for. Linux allows no more by default."""
 _MACOS_OPEN_MAX = 10_240
@@ -66,14 +66,17 @@ def sync_data(descriptor: int) -> None:
 
 
 def raise_descriptor_limit() -> None:
-    """Raise the soft limit on open files. It is usually 1,024, or 256 on macOS: too low for two full FIX ports."""
+    """Raise the soft limit on open files.
+
+    The usual default is 1,024, or 256 on macOS. That is too low for two FIX ports with all their connections in use.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return
     highest = _MAX_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, _MAX_DESCRIPTORS)
     for limit in (highest, _MACOS_OPEN_MAX):
         # If the call fails, try the next limit. macOS may allow less than the hard limit that it reports, and some
-        # sandboxes allow no change at all.
+        # container runtimes allow no change at all.
         with suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, limit), hard))
             return
@@ -96,7 +99,10 @@ def close_descriptors(keep: int) -> None:
 
 @contextmanager
 def alias_directory(directory: Path) -> Iterator[str]:
-    """Yield a short path to `directory` that is valid inside the block. May raise OSError if it does not exist."""
+    """Yield a short alias for the path `directory`. The alias is valid only inside the `with` block.
+
+    May raise OSError if the directory does not exist.
+    """
     if sys.platform == "linux" and _may_use(os, "O_PATH"):
         descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
         try:
@@ -114,9 +120,10 @@ def alias_directory(directory: Path) -> Iterator[str]:
 
 @contextmanager
 def unix_address(path: Path | str) -> Iterator[str]:
-    """Yield an address for the socket at `path`, valid inside the block. May raise OSError for a missing directory.
+    """Yield an address for the socket at `path`. The address is valid only inside the `with` block.
 
-    A long path is addressed through an alias of its directory, so the socket file keeps its place and its permissions.
+    If `path` is too long for a socket address, the address uses a short alias of its directory. The socket file thus
+    keeps its place and its permissions. May raise OSError if the directory does not exist.
     """
     if len(os.fsencode(path)) <= _MAX_ADDRESS_BYTES:
         yield str(path)
@@ -183,7 +190,10 @@ def find_peer_uid(connection: socket.socket) -> int:
 
 
 def find_peer_pid(connection: socket.socket) -> int:
-    """Return the process ID of a Unix socket's peer, or 0 if it is in another namespace. The fallback returns 0."""
+    """Return the process ID of a Unix socket's peer.
+
+    Return 0 if the peer is not visible in this process's PID namespace. The fallback always returns 0.
+    """
     if sys.platform == "linux" and _may_use(socket, "SO_PEERCRED"):
         credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
         return int(_PEER_CREDENTIALS.unpack(credentials)[0])
@@ -191,7 +201,7 @@ def find_peer_pid(connection: socket.socket) -> int:
 
 
 def find_user_name(uid: int) -> str:
-    """Return a Unix user's name, or the UID of a user without a name, as in a container."""
+    """Return a Unix user's name. If the user has no name, as is common in a container, return the UID as text."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -214,7 +224,10 @@ def has_hung_up(connected: socket.socket) -> bool:
 
 
 def count_unsent_bytes(connected: socket.socket) -> int:
-    """Return the bytes in the kernel's send queue, which the peer has not received yet. The fallback returns 0."""
+    """Return the number of bytes in the kernel's send queue. The fallback returns 0.
+
+    For TCP, this includes the bytes that are sent but not yet acknowledged.
+    """
     if sys.platform == "linux" and _may_use(termios, "TIOCOUTQ"):
         with suppress(OSError, ValueError):  # the socket has just closed
             return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
@@ -245,9 +258,10 @@ def limit_unsent_bytes(connected: socket.socket) -> None:
 
 
 def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:
-    """Abort accepted connections whose sent data stays unacknowledged for `timeout_ms`. The fallback does nothing.
+    """Have the kernel abort a connection whose sent data stays unacknowledged for `timeout_ms`.
 
-    On an accepted connection, 0 removes the timeout.
+    The connections that `listener` accepts inherit this timeout. To remove it from one of them, pass that connection as
+    `listener`, with a timeout of 0. The fallback does nothing.
     """
     if sys.platform == "linux" and _may_use(socket, "TCP_USER_TIMEOUT"):
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, min(timeout_ms, 2**31 - 1))
@@ -278,7 +292,7 @@ async def wait_for_exit(child: "subprocess.Popen[bytes]") -> int:
     """Wait for a child to exit. Return its exit code, or the negated number of the signal that killed it."""
     try:
         watched = open_pidfd(child.pid) if USES_LINUX_CALLS else None
-    except OSError:  # the child is already reaped, the kernel is older than 5.3, or a sandbox forbids the call
+    except OSError:  # the child is already reaped, the kernel is older than 5.3, or seccomp forbids the call
         watched = None
     if watched is None:
         while child.poll() is None:  # noqa: ASYNC110
@@ -340,7 +354,7 @@ def read_activity(pid: int) -> ProcessActivity:
 
 
 def _read_thread_states(pid: int) -> dict[int, bytes]:
-    """Return the letter for the state of each thread, by thread ID. The fallback knows of no threads."""
+    """Return each thread's state letter from /proc, such as S or D, by thread ID. The fallback returns {}."""
     if not USES_LINUX_CALLS:
         return {}
     states = {}
@@ -357,7 +371,7 @@ def is_waiting_for_disk(pid: int) -> bool:
 
 
 def find_process(program: str, file: Path) -> int | None:
-    """Return the ID of a process of `program` that has `file` among its arguments. The fallback finds none."""
+    """Return the ID of a process that runs `program` with `file` among its arguments. The fallback returns None."""
     if not USES_LINUX_CALLS:
         return None
     for process in Path("/proc").glob("[0-9]*"):
@@ -371,7 +385,7 @@ def find_process(program: str, file: Path) -> int | None:
 
 
 def _is_same_file(one: Path, other: Path) -> bool:
-    """Compare two paths by name and directory. The inode would differ if the file has been replaced since."""
+    """Compare two paths by name and directory. Comparing the files' inodes would fail if the file has been replaced."""
     return one.name == other.name and one.parent.samefile(other.parent)
 
 
@@ -423,7 +437,7 @@ def count_usable_cpus() -> int:
 
 
 def set_thread_niceness(niceness: int) -> None:
-    """Raise the niceness of the calling thread to at least `niceness`. Only root could lower it.
+    """Raise the niceness of the calling thread to `niceness`. A higher value is kept, because only root may lower it.
 
     The fallback does nothing, because POSIX defines niceness per process.
     """

@@ -52,7 +52,7 @@ class OutputQueue(io.RawIOBase):
         """The queued output, oldest first. An entry stays in the queue while the thread writes it."""
         self._queued_bytes = 0
         self._write_began = 0.0
-        self._changed = threading.Condition()  # reentrant, because a finalizer or a signal handler may print
+        self._changed = threading.Condition()  # its lock is reentrant: a finalizer or a signal handler may print
         self._is_finished = False
         threading.Thread(target=self._write_forever, name="output", daemon=True).start()
 
@@ -74,8 +74,9 @@ class OutputQueue(io.RawIOBase):
         The thread writes them in one system call, so that the lines of several processes do not interleave.
         """
         lines = bytes(data)
-        # The process is exiting, so write directly, and only if that would not block. Do not take the lock: the exiting
-        # interpreter may have ended the writer thread while it held the lock.
+        # If the process is exiting, bypass the queue. Drop the lines if earlier ones are still queued, or if the write
+        # would block. Do not take the lock, because the writer thread may have held it when the interpreter ended that
+        # thread.
         if self._is_finished:
             if not self._queue and select.select([], [self._descriptor], [], 0)[1]:
                 _write_all(self._descriptor, lines)
@@ -125,7 +126,7 @@ class OutputQueue(io.RawIOBase):
 
 
 def _write_all(descriptor: int, data: bytes) -> bool:
-    """Write, and return whether that succeeded. A closed pipe or a full disk must not stop the process."""
+    """Write all of `data`. Return False on an error, such as a full disk, which must not stop the process."""
     while data:
         try:
             data = data[os.write(descriptor, data) :]

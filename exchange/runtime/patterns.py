@@ -4,7 +4,7 @@ import msgspec
 
 
 def matching(pattern: str, description: str | None = None) -> msgspec.Meta:
-    """Return the constraint that a whole text matches `pattern`.
+    """Return a msgspec constraint that requires the whole text to match `pattern`.
 
     The lookahead is needed because Python's `$` also matches before a final newline.
     """

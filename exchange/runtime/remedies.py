@@ -51,9 +51,10 @@ def format_command(command: str, arguments: str = "") -> str:
 
 
 def format_install_remedy(package: str) -> str:
-    """Say how to install the tested version of an optional package. Put the result at the end of a line.
+    """Return a text that says how to install the tested version of an optional package.
 
-    The command names this process's Python, because the `pip` on PATH may belong to another environment.
+    The text ends with a command, so put it at the end of a line. The command names this process's Python, because the
+    `pip` on PATH may belong to another environment.
     """
     python, arguments = shlex.quote(sys.executable), f"--constraint constraints.txt {shlex.quote(package)}"
     has_pip = find_spec("pip") is not None  # an environment that uv has created has no pip
@@ -63,6 +64,9 @@ def format_install_remedy(package: str) -> str:
 
 @cache
 def find_program() -> str:
-    """Return the program's name, or its quoted path if it is not on PATH, as under `make run` or systemd."""
+    """Return the word that runs this program in a shell: normally `ordinal`.
+
+    Under `make run` or systemd, the script may not be on PATH. If it is beside this Python, return its quoted path.
+    """
     script = Path(sys.executable).with_name("ordinal")
     return "ordinal" if shutil.which("ordinal") or not script.exists() else shlex.quote(str(script))

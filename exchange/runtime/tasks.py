@@ -19,7 +19,7 @@ LONGEST_WAIT_REPORT_GAP_S = 60
 
 _TIME_LIMIT_STEPS = 4
 _LAST_POLL_S = 0.01
-"""The grace period before `limit_time` expires, in seconds.
+"""The extra time that `limit_time` waits after its timeout, in seconds.
 
 It lets the event loop read its sockets once more, in case the loop was blocked while the reply arrived.
 """
@@ -43,7 +43,10 @@ def fail_process(error: Exception) -> None:
 
 
 def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_process) -> asyncio.Task[_Result]:
-    """Start a task whose result is not awaited. Keep a reference to the task, because the loop does not."""
+    """Start a task whose result is not awaited. If the task raises an exception, it is passed to `on_failure`.
+
+    The caller must keep a reference to the task, because the event loop keeps only a weak one.
+    """
     task = asyncio.create_task(work)
     watch(task, on_failure)
     return task
@@ -83,7 +86,7 @@ def abandon(tasks: Iterable[asyncio.Future[Any]]) -> None:
 
 
 async def wait_for_first(*awaitables: Awaitable[object]) -> None:
-    """Wait for the first awaitable to finish, and cancel the others. If the first one failed, raise its exception."""
+    """Wait until any of the awaitables finishes, and cancel the others. If it has failed, raise its exception."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -141,8 +144,8 @@ def watch_process() -> asyncio.Future[str]:
     """Return a future that completes, with the reason, when the process must exit. Call this once, in the main task.
 
     The process must exit after `fail_process`, or after an exception in a thread. The exception has been logged by
-    then. An exception in a timer or another callback is only logged. Many callbacks handle the input of a single peer,
-    which must not be able to stop the process.
+    then. An exception in a timer or another callback is only logged. The reason is that many callbacks handle a peer's
+    input, and one peer must not be able to stop the process.
     """
     loop = asyncio.get_running_loop()
     failure: asyncio.Future[str] = loop.create_future()

@@ -1,4 +1,4 @@
-"""Access control for streams, based on the identity that a peer authenticated in its HELLO."""
+"""Access control for streams. It is based on the process name with which a peer authenticated in its HELLO."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """One process's permissions in one partition. A pattern is a stream name in which `*` matches any text."""
+    """One process's permissions in one partition. `reads` and `writes` are stream names, with `*` for any text."""
 
     process: str
     partition: str
@@ -43,7 +43,10 @@ class AccessTable:
         return all(_matches(entry.reads, stream) for stream in (("*",) if streams is None else streams))
 
     def may_see_ends(self, process: str, partition: str, streams: Iterable[str]) -> bool:
-        """Whether the process may query the ends of the partition and the streams, as their reader or writer."""
+        """Whether the process may query the ends of the partition and of `streams`.
+
+        It needs an entry for the partition, and permission to read or to write each of the streams.
+        """
         entry = self._entries.get((process, partition))
         return entry is not None and all(_matches(entry.reads + entry.writes, stream) for stream in streams)
 

@@ -29,9 +29,12 @@ _Result = TypeVar("_Result")
 # --- read levels: how durable a record must be before a reader receives it (architecture, vocabulary)
 
 SEQUENCED = 0
-"""The live edge: everything the appender has assigned a position to."""
+"""The level that a record reaches as soon as the appender has assigned its position (the live edge)."""
 COMMITTED_1 = 1
-"""Synced to the sequencer's own disk. Level k means synced by k committers, always including the sequencer's."""
+"""The level of a record that is synced to the sequencer's own disk.
+
+In general, level k means that k committers have synced the record, including the sequencer's own committer.
+"""
 DURABLE = 255
 """A reader's alias for the venue's configured `settle_level`."""
 
@@ -42,7 +45,7 @@ def level_name(level: int) -> str:
 
 
 def parse_level(text: str, committers: int) -> int:
-    """Parse a level name for a venue with that many committers. Raises ValueError if there is no such level."""
+    """Parse `sequenced` or `committed:K`, where K is from 1 to `committers`. Raises ValueError for any other text."""
     levels = {level_name(level): level for level in range(committers + 1)}
     if text not in levels:
         raise ValueError(f"{text!r} is none of {', '.join(levels)}")
@@ -56,7 +59,7 @@ UNPLACED = Position(-1)
 
 
 class Detail(Enum):
-    """How much a subscriber to named streams needs to know about the rest of the partition.
+    """How much a subscriber that names its streams needs to know about the rest of the partition.
 
     With less detail, the engine can avoid reading the other streams.
     """
@@ -66,7 +69,10 @@ class Detail(Enum):
     POSITIONS = auto()
     """Each record with its partition position. The end that `on_level` gives may lag behind the partition's."""
     PAYLOADS = auto()
-    """Only the records of each stream, in order. A run may be UNPLACED, and its sequencing time off by seconds."""
+    """Only the records of each stream, in order.
+
+    A run's `position` may be UNPLACED, and its sequencing time may be wrong by several seconds.
+    """
 
 
 class ReadRun(msgspec.Struct, frozen=True, gc=False):
@@ -133,7 +139,10 @@ class StoredPartition(NamedTuple):
     fencing_tokens: Mapping[str, int] = {}
 
     def split(self, first: int, end: int, size: int) -> Iterator[tuple[Position, End]]:
-        """Split the positions from `first` to `end` into ranges of at most `size`, skipping the lost ranges."""
+        """Split the positions from `first` to `end` into ranges of at most `size` positions.
+
+        No range starts inside a lost range, but a range may extend into one.
+        """
         while (first := skip_lost(self.lost_ranges, first)) < end:
             yield Position(first), End(min(first + size, end))
             first += size
@@ -179,7 +188,7 @@ class ReadGapError(Exception):
 
 
 class LogError(Exception):
-    """The log is unusable. The one-line message gives the location.
+    """The log is unusable. The one-line message says where the problem is.
 
     `retryable` means that a restart may succeed without operator action.
     """
@@ -250,14 +259,18 @@ class Publication(Protocol):
         """Discard the staged records and continue at `position`, after a decoder has resumed from a checkpoint."""
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Discard the staged records and continue at `position`, in a stream of identical records such as clock ticks.
+        """Discard the staged records and continue at `position`. Only for streams of identical records, such as ticks.
 
-        A new epoch can lose the stream's last records, so that resending the staged records would leave a gap. Unlike
-        after `restart`, the engine then drops the staged records.
+        A new epoch can lose the stream's last records, so that resending later ones would leave a gap. Once this method
+        has been called, the engine drops such staged records instead of resending them. That is the only difference
+        from `restart`.
         """
 
     async def wait_for_progress(self) -> None:
-        """Wait until any publication of the client opens, loses its stream, or sees its `end` or `durable` advance."""
+        """Wait until this publication may have opened, lost its stream, or seen its `end` or `durable` advance.
+
+        The progress of the client's other publications can end the wait too, so call this in a loop.
+        """
 
     async def wait_open(self) -> None:
         """Wait until the publication is open."""
@@ -267,7 +280,8 @@ class Publication(Protocol):
     async def wait_until_durable(self) -> None:
         """Wait until all records staged so far are durable.
 
-        Raises ClaimRejectedError if the stream is lost, in which case the outcome is unknown.
+        Raises ClaimRejectedError if another writer has claimed the stream. It is then unknown whether the records were
+        stored.
         """
         end = self.next
         while self.durable < end and not self.lost:
@@ -277,24 +291,24 @@ class Publication(Protocol):
             raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
 
     async def drain(self) -> None:
-        """Wait until every record is durable, including those staged meanwhile, or the stream is lost."""
+        """Wait until every record is durable, including those staged meanwhile. Return early if `lost` becomes true."""
         while self.durable < self.next and not self.lost:
             await self.wait_for_progress()
 
 
 class ExclusivePublication(Publication, Protocol):
-    """A publication that is its stream's only writer, until another claims the stream with a higher `fencing_token`.
+    """A publication that is its stream's only writer, until the stream is claimed with a higher `fencing_token`.
 
-    The owner sets the `on_*` callbacks.
+    The code that claimed this publication sets its `on_*` callbacks.
     """
 
     fencing_token: int
     appended: StreamEnd
-    """The end of the sequenced records. Maintained only if the stream was claimed with `acknowledged`."""
+    """The end of the sequenced records. It is kept up to date only if `claim` was called with `acknowledged=True`."""
     on_appended: Callable[[], None] | None
     on_lost: Callable[[], None] | None
     on_wanted: Callable[[], None] | None
-    """Called when another process wants the stream: it has sent a claim with `is_wanted`, which was rejected."""
+    """Called when another process has claimed the stream with `is_wanted`, and that claim was rejected."""
     on_resumed: "Callable[[ExclusivePublication], None] | None"
     """Called after a reconnect, with this publication as its argument.
 
@@ -309,7 +323,10 @@ class ExclusivePublication(Publication, Protocol):
 
 
 class SubscriptionHandler(Protocol):
-    """Receives a subscription's events, never from within `subscribe`. An exception fails the client."""
+    """Receives a subscription's events.
+
+    Its methods are never called from within `subscribe`. If one of them raises an exception, the client fails.
+    """
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Handle a new or renewed subscription. `ends` are the current ends of the subscribed streams."""
@@ -325,7 +342,10 @@ class SubscriptionHandler(Protocol):
         """Handle the next records, in position order."""
 
     def on_level(self, end: End) -> None:
-        """Note that the partition has reached `end` at the subscribed level. Also called after a batch of records."""
+        """Handle the news that the partition has reached `end` at the subscribed level.
+
+        This is also called after a batch of records.
+        """
 
 
 class Subscription(Protocol):
@@ -333,7 +353,7 @@ class Subscription(Protocol):
 
     @property
     def end(self) -> End:
-        """One more than the last position delivered or skipped, as of the latest `on_level`."""
+        """One more than the last position that was delivered or filtered out, as of the latest `on_level`."""
 
 
 Progress = Callable[[str, int, int], None]
@@ -348,8 +368,8 @@ class History(Protocol):
     """A fixed view of a venue's stored records, for tools.
 
     The partitions may be captured at slightly different times. The view can therefore have a report, but lack the order
-    in another partition that caused it. `refresh` adds such missing causes. The last records of a running venue may
-    not be durable yet.
+    that caused it, which is in another partition. `refresh` adds such missing causes. The last records of a running
+    venue may not be durable yet.
 
     All calls block. Reads stop at the view's ends, and raise LogError or a subclass for unreadable records. Reading a
     range of an unknown partition raises KeyError.
@@ -407,7 +427,7 @@ class StreamClient(Protocol):
         """Complete `failed` with an error and abort the connection."""
 
     def publication(self, partition: str, stream: str, tag: str | None, from_end: bool = False) -> Publication:
-        """Return this client's publication of a stream, which opens in the background.
+        """Return this client's publication of a stream. The publication opens in the background.
 
         Replicas share a stream by giving a replica `tag`. An untagged publication opens only when the stream has no
         other live writer.
@@ -428,7 +448,8 @@ class StreamClient(Protocol):
         """Take ownership of a stream, to write from its end. The claim and all earlier records are durable on return.
 
         A claim with NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. A
-        claim with an explicit, higher token always preempts the holder.
+        claim with an explicit, higher token always preempts the holder. `is_wanted` notifies the holder of a rejected
+        claim, through its `on_wanted`. `acknowledged` keeps the publication's `appended` up to date.
 
         Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
@@ -461,7 +482,7 @@ class StreamClient(Protocol):
         """
 
     def leave_replica_group(self, handler: SubscriptionHandler) -> None:
-        """Take a handler's subscriptions out of their replica groups. They still receive records.
+        """Take a handler's subscriptions out of their replica groups. The subscriptions still receive records.
 
         The handler can then never be chosen as the lead replica, so no order waits for it.
         """
@@ -491,8 +512,8 @@ class StreamClient(Protocol):
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and of those `streams` that exist.
 
-        The process must be allowed to read or write each stream. None selects every stream that it may read or write.
-        Raises ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
+        The process must be allowed to read or write each stream. `streams=None` selects all the streams for which that
+        is true. Raises ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
         """
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
@@ -521,6 +542,7 @@ def find_interval_end(now_s: MonotonicSeconds, interval_ms: int) -> MonotonicSec
     Intervals end at multiples of their length, such as 50, 100 and 150 ms. A process with several subscriptions is thus
     woken once for all of them.
     """
-    # Round, because a timer can fire just before its interval ends. Truncating would return that same end again.
+    # Round, because a timer can fire just before its interval ends. With truncation, its callback would get the end of
+    # that same interval again, instead of the next.
     now_ms = round(now_s * 1000)
     return (now_ms // interval_ms + 1) * interval_ms / 1000

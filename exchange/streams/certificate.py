@@ -38,7 +38,7 @@ class _RenewableContext(ssl.SSLContext):
 
 
 class Certificate:
-    """The TLS certificate that a service presents. If `entry` is None, TLS is off and the methods do nothing.
+    """The TLS certificate that a service presents. If `entry` is None, TLS is off and no files are read.
 
     Raises OSError if the files cannot be read. `check_renewal` may refuse new files by raising OSError.
     """
@@ -76,7 +76,8 @@ class Certificate:
     async def _follow(self) -> None:
         while True:
             await asyncio.sleep(_POLL_S)
-            await asyncio.to_thread(self.renew, datetime.now(UTC))  # a slow disk must not delay orders
+            # Read the files on a thread, so that a slow disk does not delay orders.
+            await asyncio.to_thread(self.renew, datetime.now(UTC))
 
     def renew(self, now: datetime) -> None:
         """Load a renewed certificate, if it is valid and its files have not changed since the previous call."""
@@ -136,8 +137,8 @@ def _warn_of_revocation_lists(entry: TlsEntry) -> None:
 def _hash_files(entry: TlsEntry) -> bytes:
     """Return a digest of the certificate, the key and the CA files.
 
-    A CA file may have been loaded while it was half written. Because the digest covers it, its completion causes a
-    reload.
+    The CA files are included because one may have been loaded while it was half written. When the file is complete, the
+    digest changes, which causes a reload.
     """
     paths = filter(None, (entry.certificate, entry.key, entry.client_authorities, entry.operator_authorities))
     return hashlib.sha256(b"".join(Path(path).read_bytes() for path in paths)).digest()

@@ -1,7 +1,7 @@
 """A checksum in front of stored bytes, which reveals a torn write or later damage.
 
-The format is the body's CRC-32 in four little-endian bytes, and then the body. It has no length, so the body must
-reach to the end of its file or slot.
+The format is the body's CRC-32 in four little-endian bytes, and then the body. There is no length field, so the body
+must extend to the end of its file or slot.
 """
 
 import zlib

@@ -11,24 +11,30 @@ The rest of `streams_per_partition` is reserved for the venue's own streams.
 
 @dataclass(frozen=True, slots=True)
 class StreamLimits:
-    """The configurable limits of streams. Each name ends with its unit. A violation is logged with the peer's name."""
+    """The configurable limits of streams. If a peer violates one, that is logged with the peer's name.
+
+    The name of a size, a time or a rate ends with its unit.
+    """
 
     frame_bytes: int = 16 * 1024 * 1024
     """Maximum frame size on an internal socket. A peer that exceeds it is rejected with a reason and disconnected."""
     record_bytes: int = 256 * 1024
     """Maximum payload size of a record. A larger record is rejected and the peer disconnected."""
     block_bytes: int = 1024 * 1024
-    """The size at which a block is closed and the next one begun. One event loop iteration may thus write several."""
+    """The size at which a block is closed early, without waiting for the end of the event loop iteration."""
     streams_per_partition: int = 100_000
     """Maximum number of streams in a partition. Opening another is rejected."""
     stream_name_bytes: int = 128
-    """Maximum length of a stream's name. The names of all streams must fit in the one frame that a subscriber gets."""
+    """Maximum length of a stream's name.
+
+    The limit is needed because the reply to a subscription lists all its streams by name, in a single frame.
+    """
     unsettled_tail_bytes: int = 64 * 1024 * 1024
     """Maximum bytes appended but not yet durable, over all partitions. Above it, the sequencer pauses publishers."""
     segment_bytes: int = 64 * 1024 * 1024
     """A log segment is sealed when it reaches this size."""
     segment_blocks: int = 100_000
-    """A log segment is sealed when it holds this many blocks, so that scanning one at start stays short."""
+    """The number of blocks at which a log segment is sealed. It bounds the scan of a segment at start-up."""
     recent_bytes: int = 8 * 1024 * 1024
     """Size of each partition's in-memory cache of recent blocks. Older blocks are read from the log."""
     reader_buffer_bytes: int = 1024 * 1024
@@ -46,7 +52,10 @@ class StreamLimits:
     delivery_interval_ms: int = 50
     """Interval between batches for readers that no order waits for. A longer one saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000
-    """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
+    """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions.
+
+    On JetStream, it is how long a gateway must be silent before another may take its sessions.
+    """
     optional_committer_wait_s: int = 3
     """How long a starting sequencer waits to compare logs with committers that `settle_level` does not require."""
     committer_wait_s: int = 30
@@ -54,6 +63,9 @@ class StreamLimits:
     log_free_bytes: int = 512 * 1024 * 1024
     """Free disk space below which health is degraded, as a warning before a full disk stops all appends."""
     history_s: int = 604_800
-    """Minimum age at which retention archives or removes a sealed segment, as the config's `history` key directs."""
+    """Minimum age at which retention archives or removes a sealed segment, or on JetStream a message.
+
+    The config's `history` key chooses whether old records are kept, archived or removed.
+    """
     scrub_bytes_per_s: int = 256 * 1024
     """Rate at which a sequencer, committer or indexer verifies stored history. Health reports the damage it finds."""

@@ -6,6 +6,8 @@ which the partitions are read.
 The merge can emit a record only when no partition can still supply an earlier one. Sequencing time makes this easy to
 know, because it never decreases within a partition. A durable clock tick at 10:00:01 proves that no record from before
 10:00:01 will follow. Event times give no such guarantee, so they cannot be the key.
+
+The repair of a wrong clock can set sequencing time back. The caller must therefore correct the times with `Timeline`.
 """
 
 from collections import deque

@@ -1,10 +1,11 @@
 """The interfaces that an engine implements for a move, which continues a venue's log elsewhere (decision 275).
 
 A move reads the records of the old log, the **source**, and appends them to a new log, the **copy**. No position, time
-or payload changes. Only the move can open the copy until it has retired the source, so the venue can never run on both.
-Both logs store the same `MoveNote`, by which an interrupted move recognizes its own copy.
+or payload changes. A venue can start on the copy only after the move has retired the source, so it can never run on
+both. Both logs store the same `MoveNote`, by which an interrupted move recognizes its own copy.
 
-If retention has removed the oldest records of a partition, the position below which it has done so is the **floor**.
+Retention may have removed the oldest records of a partition. The position where the removed part ends is the
+partition's **floor**.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -72,7 +73,7 @@ def explain_retired(note: MoveNote) -> str:
 
 
 class MovableHistory(History, Protocol):
-    """A `History` that can also read the state and the records that retention has kept below each partition's floor."""
+    """A `History` that can also read each partition's state at its floor, and the records kept below the floor."""
 
     def find_floors(self) -> Mapping[str, StoredPartition]:
         """Return the state at the floor of each partition from which retention has removed records."""
@@ -86,10 +87,11 @@ class MovableHistory(History, Protocol):
 
 
 class RemovedPart(NamedTuple):
-    """What retention has kept of a partition below its floor, the position up to which it has removed records.
+    """What remains of the part of a partition that retention has removed, which is the part below its floor.
 
-    `floor` is the partition's state at that position. `spared` has the runs that were kept: first those of the
-    permanent streams, in position order, and then the last records of each session journal, as UNPLACED runs.
+    `floor` is the partition's state at the floor. `spared` has the runs that retention has kept. The runs of the
+    permanent streams come first, in position order. The last records of each session journal follow, in runs whose
+    partition position is unknown (UNPLACED).
     """
 
     floor: StoredPartition
@@ -97,13 +99,13 @@ class RemovedPart(NamedTuple):
 
 
 class LogSource(Protocol):
-    """The logs that a venue moves away from. Every method raises LogError or OSError."""
+    """The logs that a venue moves away from. Any method may raise LogError or OSError."""
 
     def open_history(self) -> MovableHistory:
         """Open the history, even if it is retired."""
 
     def load_note(self) -> MoveNote | None:
-        """Return the note of the move that has retired the logs, or has begun to."""
+        """Return the note of the move that has retired the logs or has begun to retire them, or None if none has."""
 
     def check_logs(self) -> None:
         """Raise LogNotFoundError if there is no log, and LogError if a log cannot be fully copied or retired."""
@@ -112,11 +114,17 @@ class LogSource(Protocol):
         """Lock the logs of a stopped venue, if the engine has locks. Check that the logs have every durable record."""
 
     def retire(self, note: MoveNote) -> None:
-        """Durably mark the logs as retired, so that no release starts on them. This is idempotent and irreversible."""
+        """Durably mark the logs as retired, so that no venue can start on them, whatever its release.
+
+        This is idempotent and irreversible.
+        """
 
 
 class LogCopy(Protocol):
-    """The logs in which a venue will continue. Every method raises LogError or OSError, and is durable on return."""
+    """The logs in which a venue will continue.
+
+    Any method may raise LogError or OSError. A method's changes are durable when it returns.
+    """
 
     def check_servers(self) -> None:
         """Raise LogError unless all of a cluster's servers work. The other methods need only a quorum."""

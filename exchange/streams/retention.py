@@ -35,7 +35,7 @@ class Retention:
 
 
 def matches_any(stream: str, patterns: tuple[str, ...]) -> bool:
-    """Return whether a stream's name matches a shell pattern, such as `emergency/*`."""
+    """Return whether a stream's name matches any of these shell patterns, such as `emergency/*`."""
     return bool(patterns) and _compile(patterns).match(stream) is not None
 
 

@@ -1,4 +1,4 @@
-"""TLS contexts for the venue's ports, their clients, and mutual authentication on a sequencer's port."""
+"""TLS contexts: for the venue's ports, for their clients, and for mutual authentication on a sequencer's port."""
 
 import ssl
 from collections.abc import Callable
@@ -10,9 +10,9 @@ from pathlib import Path
 from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
-"""How many days before a certificate expires health starts to warn.
+"""The number of days before a certificate's expiry at which health starts to warn.
 
-For a short-lived certificate, the warning covers only the last tenth of its validity.
+If the last tenth of the certificate's validity period is shorter than that, health warns only during that tenth.
 """
 _EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
 _VERSION_TAG, _UTC_TIME_TAG, _EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA0, 0x17, 0xA3, 0x82
@@ -41,7 +41,7 @@ class Validity:
     end: datetime = _LATEST
 
     def includes(self, now: datetime) -> bool:
-        """Return whether clients accept the certificate at this time."""
+        """Return whether `now` is within the validity period."""
         return self.start <= now <= self.end
 
     def explain(self, now: datetime) -> str:
@@ -68,7 +68,7 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
 
 
 def find_revocation_lists(entry: TlsEntry) -> list[str]:
-    """Return the CA files that contain a certificate revocation list, which the venue ignores. Raises OSError."""
+    """Return the CA files that contain a certificate revocation list. The venue ignores such lists. Raises OSError."""
     paths = dict.fromkeys(filter(None, (entry.client_authorities, entry.operator_authorities)))
     return [path for path in paths if b"-----BEGIN X509 CRL-----" in Path(path).read_bytes()]
 
@@ -95,9 +95,10 @@ def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -
 
 
 def client_context(authorities: Path | None, certificate: Path | None) -> ssl.SSLContext:
-    """Build a client context that trusts `authorities`, or else the system's, and presents `certificate`, if given.
+    """Build a client context that trusts the CAs in the file `authorities`, or the system's CAs if that is None.
 
-    The certificate file must include its key. Raises OSError if a file is unreadable or invalid.
+    If `certificate` is given, the client presents it. That file must include the key. Raises OSError if a file is
+    unreadable or invalid.
     """
     context = ssl.create_default_context(cafile=authorities)
     if certificate is not None:
@@ -129,7 +130,7 @@ def _read_own_certificate(entry: TlsEntry) -> str:
 
 
 def list_certificate_names(entry: TlsEntry) -> list[str]:
-    """Return the DNS names of the venue's certificate (RFC 5280, 4.2.1.6), or none if it cannot be decoded.
+    """Return the DNS names of the venue's certificate (RFC 5280, 4.2.1.6), or [] if it cannot be decoded.
 
     This parses the DER itself, because the ssl module decodes only a peer's certificate. Raises OSError.
     """

@@ -13,14 +13,17 @@ from exchange.streams.api import History
 from exchange.streams.search import find_first
 
 TOLERANCE_NS = 2 * SECOND_NS
-"""The largest difference at which venue time and the system clock agree."""
+"""The largest difference between venue time and the system clock at which they still count as agreeing."""
 MAX_READING_GAP_NS = 10 * SECOND_NS
 """The longest interval between two readings of the system clock that counts as elapsed time.
 
 A longer interval counts as a step of the clock. This matters only while venue time is not following the system clock.
 """
 _SLEW_DIVISOR = 10
-"""While venue time is ahead of the system clock, it runs slower by 1/10, so that the system clock catches up."""
+"""Sets how much slower venue time runs while it is ahead of the system clock.
+
+Venue time then loses 1/10 of the elapsed time, so that the system clock catches up.
+"""
 
 
 class VenueClock(msgspec.Struct, array_like=True, gc=False):
@@ -30,11 +33,12 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
     reading: LogTimeNs = LogTimeNs(0)
 
     def advance(self, reading: UtcNs) -> LogTimeNs:
-        """Update venue time from a new reading of the system clock, and return it.
+        """Update venue time from a new reading of the system clock, and return the new venue time.
 
-        Normally, venue time becomes the reading. But if the reading is before venue time, or more than
-        MAX_CLOCK_STEP_NS after it, venue time ignores the step. It then advances only by the time elapsed since the
-        previous reading.
+        Normally, venue time becomes the reading. But it does not follow a reading that is before it, or more than
+        MAX_CLOCK_STEP_NS after it. It then advances only by the time elapsed since the previous reading, or by a tenth
+        less if it is ahead of the system clock. If the elapsed time is negative or above MAX_READING_GAP_NS, venue time
+        stays unchanged.
         """
         elapsed, self.reading = reading - self.reading, LogTimeNs(reading)
         if 0 <= reading - self.time <= MAX_CLOCK_STEP_NS or not self.time:
@@ -101,7 +105,10 @@ class Timeline:
 
 
 def find_by_time(history: History, partition: str, time_ns: UtcNs, end: End) -> Position:
-    """Return the first retained position below `end` with a corrected time of at least `time_ns`, or else `end`."""
+    """Return the first retained position below `end` whose corrected time is at least `time_ns`.
+
+    Returns `end` if there is none. `Timeline` explains corrected times.
+    """
     timeline = Timeline(history, partition)
 
     def is_reached(position: int) -> bool:

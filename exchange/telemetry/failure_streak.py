@@ -21,5 +21,8 @@ class FailureStreak:
 
     @property
     def lasting_reason(self) -> str:
-        """The reason for health to report. It is "" until three attempts in a row have failed."""
+        """The reason that health reports: that of the latest failure, or "" if the failures are not lasting.
+
+        They are lasting after three in a row, or after one that was added with `is_lasting`.
+        """
         return self.reason if self._count >= _LASTING_FAILURES else ""

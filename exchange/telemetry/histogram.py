@@ -1,4 +1,4 @@
-"""A histogram of durations that is cheap enough for the order path, and that is part of a status document."""
+"""A histogram of durations for status documents. It is cheap enough to update on the order path."""
 
 from bisect import bisect_left
 

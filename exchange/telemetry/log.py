@@ -151,7 +151,10 @@ class _AsyncioEvents(logging.Handler):
 
 
 def set_up_logging(process: str, level: str = "info") -> None:
-    """Configure this process's log once, at its start. `process` is on every line; `level` is the lowest written."""
+    """Configure this process's log. Call this once, when the process starts.
+
+    `process` is the name that appears on every line. Events below `level` are not written.
+    """
 
     def lead(_logger: object, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
         name, level_name = event.pop("event"), "error" if method == "exception" else method
@@ -170,8 +173,8 @@ def set_up_logging(process: str, level: str = "info") -> None:
         logger_factory=lambda *_: _StderrLines(),
         cache_logger_on_first_use=True,
     )
-    # A CLI command sets the level "critical" to hide its log, and that would hide asyncio's exceptions too. So install
-    # no handler at that level. Python then prints those exceptions to stderr itself.
+    # A CLI command sets the level "critical" to hide its log. With our handler, that would hide asyncio's exceptions
+    # too. So if the level is "critical", install no handler. Python then prints those exceptions to stderr itself.
     logging.getLogger("asyncio").handlers = [] if level == "critical" else [_AsyncioEvents()]
 
 

@@ -101,7 +101,10 @@ class Finding(Struct, frozen=True):
 
     @classmethod
     def from_fault(cls, name: str, code: Code, text: str) -> "Finding":
-        """Return a finding with one problem, for a reachable component that has no log position, such as a disk."""
+        """Return a finding with one problem, which breaks only the condition CURRENT.
+
+        Use this for a fault that is not about a connection or a lag, such as a damaged log.
+        """
         return cls(name, (Problem(code, text),))
 
     def meets(self, conditions: Condition) -> bool:

@@ -1,7 +1,8 @@
 """The status documents that processes serve on their status sockets.
 
-A field that holds a position or a level is an end: a count of records. The exceptions are documented as log bytes.
-Other units are in the field names. Counters start at 0 when the process starts.
+A field that says how far something has progressed, such as a `position` or a level, is an end: a count of records. If
+it counts log bytes instead, its description says so. Other units are in the field names. Counters start at 0 when the
+process starts, unless their description says otherwise.
 
 Give a new field a default, because processes of two releases run side by side during an upgrade.
 """
@@ -51,14 +52,14 @@ class ProcessStatus(Struct, kw_only=True):
     changed_files: str = ""
     """A description of an installed file that was replaced or removed since the process started, or ""."""
     certificate_problems: dict[str, str] = {}
-    """The problems with the TLS certificate of a service's ports: a description for each health `Code`."""
+    """A description of each problem with the TLS certificate of the service's ports, by health `Code`."""
 
 
 # --- sequencers and committers
 
 
 class PartitionStatus(Struct, omit_defaults=True):
-    """A partition's progress. The optional fields are absent when it is read from the log of a stopped venue."""
+    """A partition's progress. For a stopped venue, it is read from the log, and the optional fields are absent."""
 
     name: str
     epoch: int
@@ -94,7 +95,7 @@ class LogStatus(Struct):
     """The disk error, if there is one."""
     sync_times: Histogram | None = None
     indexes_loaded: int = 0
-    """How often the sequencer has read the index of a sealed segment since it opened the log."""
+    """The number of times that the sequencer has read the index of a sealed segment since it opened the log."""
 
 
 class RetentionStatus(Struct):
@@ -112,7 +113,10 @@ class RetentionStatus(Struct):
 
 
 class CommitterLinkStatus(Struct):
-    """A sequencer's view of an extra committer, which has synced `position` of `end` log bytes."""
+    """A sequencer's view of an extra committer.
+
+    The sequencer's log ends at `end`, and the committer has synced it up to `position`. Both are in log bytes.
+    """
 
     connected: bool
     reason: str
@@ -146,11 +150,11 @@ class SequencerStatus(ProcessStatus, tag="sequencer"):
 
 
 class ReplicationStatus(Struct):
-    """The NATS servers that store a partition. `leader` is None while this node cannot reach one."""
+    """The NATS servers that store a partition. `leader` is None while this node cannot reach a leader."""
 
     leader: str | None
     followers: dict[str, bool]
-    """By server name, whether it has caught up with the leader."""
+    """Whether each follower has caught up with the leader, by server name."""
     bytes: int
     """The size of the partition's log on each server."""
 
@@ -176,7 +180,7 @@ class StoreStatus(Struct, frozen=True):
 
 
 class StallResponse(StrEnum):
-    """A node's response when the disk of its NATS server has stalled, or its network link is congested."""
+    """What a node does about its NATS server if the disk has stalled, or if the link or the routes are congested."""
 
     SUSPENDED = "suspended"
     NEEDED = "needed"
@@ -206,8 +210,10 @@ class SlowCause(StrEnum):
 class SlowServer(Struct, frozen=True):
     """A NATS server that its own node has found to be slow.
 
-    For slow syncs or round trips, the server only hands over its leaderships, and `own_ms` and `others_ms` have the
-    measured times. For the other causes, `response` says whether the node has suspended the server.
+    If the cause is SYNC or ROUND_TRIP, the server keeps running, and only hands over the partitions that it leads.
+    `own_ms` is then its measured time, and `others_ms` the time that a majority of the cluster needs without it.
+
+    For the other causes, `response` says whether the node has suspended the server.
     """
 
     server: str
@@ -242,9 +248,9 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
 
 
 class FollowerStatus(Struct):
-    """The state that an extra committer reports. `connected` refers to its sequencer, and `position` is in log bytes.
+    """The state that an extra committer reports.
 
-    The committer has synced the log up to `position`.
+    `connected` says whether it is connected to its sequencer. It has synced the log up to `position`, in log bytes.
     """
 
     connected: bool
@@ -279,7 +285,10 @@ class CheckpointStatus(Struct):
 
 
 class TradingStatus(Struct):
-    """The trading state of a matcher replica. Counts are by symbol, and restart when it restores a checkpoint."""
+    """The trading state of a matcher replica.
+
+    `orders`, `trades` and `volume` are by symbol. They start again from 0 when the replica restores a checkpoint.
+    """
 
     tape_end: int
     """The end of the trade tape that the replica has computed."""
@@ -294,7 +303,10 @@ class TradingStatus(Struct):
     suspended: list[str] = []
     """The participants whose credit budgets are suspended."""
     blocked_by_band: dict[str, int] = {}
-    """The instruments in which the price band blocks trading, each with the number of participants rejected."""
+    """The symbols in which the price band blocks trading.
+
+    Each value is the number of participants whose orders the band has rejected.
+    """
 
 
 class DecoderStatus(Struct, kw_only=True):
@@ -315,7 +327,7 @@ class DecoderStatus(Struct, kw_only=True):
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""
     interrupted_ns: int | None = None
-    """The time since the replica was interrupted in a long-running record, or None if it was not interrupted."""
+    """The time since the replica was interrupted in a long-running record. None unless it is still stopped there."""
     checkpoint: CheckpointStatus | None = None
     """The state of a decoder replica's checkpoints. None for clocks and auditors."""
     start: int = 0
@@ -358,7 +370,7 @@ class HaltedInstrument(Struct, frozen=True):
 
 
 class KillSwitchStatus(Struct, frozen=True):
-    """A kill switch that is active in one symbol partition. `name` is empty for the venue."""
+    """A kill switch that is active in one symbol partition. `name` is empty if the scope is the whole venue."""
 
     scope: str
     """`session`, `participant` or `venue`."""
@@ -387,7 +399,7 @@ class ClientEvent(StrEnum):
     REJECT = "reject"
     BUSINESS_REJECT = "business_reject"
     REPORT_REJECTED = "report_rejected"
-    """A Reject(3) or BusinessMessageReject(j) that refers to a report, or may do so."""
+    """A Reject(3) or BusinessMessageReject(j) of a report, or of a message that the gateway cannot identify."""
     RESEND_REQUEST = "resend_request"
     SEQUENCE_RESET = "sequence_reset"
     """A Logon that resets the sequence numbers, or a SequenceReset(4) that is not a gap fill."""
@@ -403,7 +415,8 @@ OVERDUE_MS = 60_000
 class UnreadReports(Struct, frozen=True):
     """The reports in a drop copy's scope that its client is not known to have received.
 
-    Both values are 0 for a session that is not expected to read now.
+    Both values are 0 if the session is disabled or is an `occasional_reader`. They are also 0 while the market is
+    closed, unless the client did not log out and still lacks a report from before the close.
     """
 
     age_ms: int = 0
@@ -413,7 +426,10 @@ class UnreadReports(Struct, frozen=True):
 
 
 class SessionStatus(Struct):
-    """A FIX session. `next_in` and `next_out` are MsgSeqNums, or None until the gateway has read its journal."""
+    """A FIX session.
+
+    `next_in` and `next_out` are MsgSeqNums, or None until the gateway has read the session's journal.
+    """
 
     name: str
     gateway: str
@@ -424,7 +440,7 @@ class SessionStatus(Struct):
     next_in: int | None
     next_out: int | None
     in_flight: int
-    """The number of orders that have been published, but not yet answered."""
+    """The number of the session's requests, such as orders and cancels, that are published but not yet answered."""
     disabled: bool = False
     drop_copy_lag: int | None = None
     """The number of user stream records that a drop-copy session has yet to process.
@@ -432,7 +448,7 @@ class SessionStatus(Struct):
     None for other kinds of session, and while the session is not logged on.
     """
     journal_end: int = 0
-    """The end of the session's journal at the time of `next_in` and `next_out`.
+    """The end of the session's journal at the moment when `next_in` and `next_out` had these values.
 
     Several gateways report each session, and the highest end shows which of them has the newest numbers.
     """
@@ -441,7 +457,7 @@ class SessionStatus(Struct):
     events: dict[str, int] = {}
     """The count of each ClientEvent on this gateway."""
     rejected_logons: int = 0
-    """The number of Logons in the last 15 minutes that this gateway rejected despite valid credentials, up to 100."""
+    """The number of Logons with valid credentials that this gateway has rejected in the last 15 minutes, up to 100."""
 
 
 def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:
@@ -465,8 +481,8 @@ def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
 def select_latest_sessions(rows: Iterable[SessionStatus]) -> dict[str, SessionStatus]:
     """Return each session's most recent status, by name.
 
-    Every gateway with a port for the session's purpose reports it. A gateway to which the client is connected wins, and
-    otherwise the gateway that has read furthest in the journal.
+    A session is reported by every gateway that has a port for its purpose. The status from a gateway to which the
+    client is connected is preferred. Without one, the status with the highest `journal_end` is used.
     """
     return {row.name: row for row in sorted(rows, key=lambda row: (row.connected, row.journal_end))}
 
@@ -486,7 +502,10 @@ class RejectedLogon(Struct):
     """BeginString(8). This and `msg_seq_num` are None if no valid Logon arrived."""
     msg_seq_num: int | None = None
     next_in: int | None = None
-    """The session's next inbound MsgSeqNum. This and `next_out` are None if the gateway has never owned the session."""
+    """The session's next inbound MsgSeqNum, as the gateway last knew it.
+
+    This and `next_out` are None if the gateway does not know them, and for a garbled message.
+    """
     next_out: int | None = None
 
 
@@ -516,7 +535,11 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     refdata: dict[str, int]
     """By symbol partition: the number of records of its `refdata` stream that the gateway has applied."""
     operator: dict[str, int | None]
-    """By symbol partition: the end up to which the gateway has applied its `operator` stream, or None if unknown."""
+    """By symbol partition: the position in its `operator` stream from which commands are new to the gateway.
+
+    Earlier commands have been applied, or were written before the gateway started. A value is None until the gateway
+    has learned where the stream ends.
+    """
     user_partitions: dict[str, ReaderStatus]
     stalled_partitions: list[str]
     full_ports: list[int]
@@ -524,7 +547,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The number of rejects, by the code in Text(58)."""
     counters: GatewayCounters
     purposes: tuple[str, ...] = ("order_entry",)
-    """The session purposes for which the gateway has a port. `sessions` lists no session with another purpose."""
+    """The session purposes for which the gateway has a port. `sessions` lists only sessions with these purposes."""
     message_log_queued: int = 0
     """The total bytes that have been queued for the FIX message logs."""
     message_log_processed: int = 0
@@ -534,7 +557,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     stale_market_data: list[str] = []
     """The partitions whose market data the gateway has reported to its subscribers as stale."""
     input_wait_ms: int = 0
-    """The age of the oldest order-entry input that waits for a turn, because the venue is busy."""
+    """The longest time for which any order-entry input has now been waiting because the venue is busy, or 0."""
     unmeasured_drop_copies: int = 0
     """The number of drop copies for which the gateway has been unable to measure the unread reports for some time."""
     order_latency: Histogram | None = None
@@ -549,7 +572,10 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """Whether the gateway is still setting up sessions that new reference data has added. These cannot log on yet."""
 
     def has_sessions(self, names: set[str]) -> bool:
-        """Return whether all these sessions can log on. The gateway must already have applied their reference data."""
+        """Return whether all these sessions can log on.
+
+        The result is valid only if the gateway has already applied the reference data that adds these sessions.
+        """
         return not self.is_adding_sessions if self.unlisted_sessions else names <= {row.name for row in self.sessions}
 
 
@@ -591,7 +617,7 @@ class LedgerStatus(HttpServerStatus, tag="ledger"):
     in_flight: int
     """The number of submitted operations whose transactions are not committed yet."""
     in_flight_age_ns: int
-    """The time since the oldest operation in flight was submitted."""
+    """The time since the oldest operation in flight was submitted, or 0 if none is in flight."""
     waiting_requests: int
     accounts: int
     holds: int
@@ -661,7 +687,10 @@ def describe_disk_stall(process: str) -> str:
 
 
 class Check(Struct, frozen=True):
-    """One health check. `age_s` is the time since its position last advanced. `reason` is empty if it is healthy."""
+    """The result of one health check.
+
+    `age_s` is the time since the checked position last advanced. `reason` is empty if the check has found no problem.
+    """
 
     name: str
     connected: bool
@@ -723,7 +752,7 @@ class ValidToken(Struct, frozen=True):
 
 
 class AnnouncedResult(Struct, frozen=True):
-    """The result of a contract, which has been announced but not paid yet."""
+    """A contract's result that has been announced but not paid yet."""
 
     symbol: str
     price: str
@@ -769,9 +798,10 @@ ServiceStatus = (
 class ServiceFailure(Struct, frozen=True):
     """Why a service is not working.
 
-    After an ordinary crash, the service is about to be restarted. `is_final` is set if it has crashed too often, or if
-    its status cannot be read. The service then counts as failed. After too many crashes, it is still restarted once
-    a minute.
+    If `is_final` is false, the service has crashed and is about to be restarted.
+
+    If `is_final` is true, the service counts as failed: it has crashed too often, or its status cannot be read. A
+    service that has crashed too often is still restarted once a minute.
     """
 
     reason: str
@@ -779,12 +809,12 @@ class ServiceFailure(Struct, frozen=True):
 
 
 class HostStatus(ProcessStatus, tag="host"):
-    """The status of a venue process. A service that is in neither dict is starting, or has stopped."""
+    """The status of a venue process. A service in neither `services` nor `failures` is starting, or has stopped."""
 
     services: dict[str, ServiceStatus]
     failures: dict[str, ServiceFailure] = {}
     known_rules: int = 1
-    """The number of the newest `Rules` that the process's release knows (decision 157).
+    """The version number of the newest `Rules` that the process's release knows (decision 157).
 
     Release 1.0 does not report this field, so the default stands for that release.
     """
@@ -798,7 +828,10 @@ _Kind = TypeVar("_Kind", bound=ProcessStatus)
 
 
 def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]:
-    """Return `status` itself if it is of the type `kind`, or else the statuses of its services that are."""
+    """Return the parts of `status` that have the type `kind`.
+
+    If `status` itself has that type, it is the only part. Otherwise the parts are taken from a host's services.
+    """
     if isinstance(status, kind):
         return [status]
     services = status.services.values() if isinstance(status, HostStatus) else ()
@@ -807,7 +840,7 @@ def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]
 
 def find_part(status: ProcessStatus | None, kind: type[_Kind]) -> _Kind | None:
     """Return the first of `select_parts`, or None."""
-    # This does not call `select_parts`, to avoid building a list. The monitor calls it hundreds of times a second.
+    # The monitor calls this function hundreds of times a second, so avoid the list that `select_parts` would build.
     if isinstance(status, kind):
         return status
     if isinstance(status, HostStatus):

@@ -40,7 +40,7 @@ class StatusProtocol(asyncio.Protocol):
 
 
 async def serve_status(path: Path, name: str, status: Callable[[], ProcessStatus]) -> asyncio.Server:
-    """Listen on `path` and serve `status()`, with the name, pid, times, memory and CPU filled in."""
+    """Listen on `path` and serve `status()`, with the fields that describe this process filled in."""
     started = time.time_ns()
 
     def document() -> ProcessStatus:
@@ -75,7 +75,10 @@ def read_progress_mark(path: Path) -> int:
 
 
 def locate_record_socket(status_path: Path) -> Path:
-    """Return the path of a process's record socket. Only a process that runs decoders has this socket."""
+    """Return the path of the socket on which a process names the record that it is applying.
+
+    Only a process that runs decoders has this socket.
+    """
     return status_path.with_suffix(".record")
 
 
@@ -104,7 +107,8 @@ def decode_status(document: bytes) -> StatusDocument:
 async def read_status(path: Path, timeout_s: float | None = 2.0, request: bytes = b"") -> bytes:
     """Read a status document without decoding it. Raises OSError, such as TimeoutError, if there is no response.
 
-    A short `request` is sent first, for a socket that takes one.
+    If `request` is not empty, it is sent before reading. It must be short, because the send does not wait for room in
+    the socket.
     """
     loop, chunks = asyncio.get_running_loop(), []
     # Use a plain socket. Setting up an asyncio transport and stream would cost more than the rest of a poll.

@@ -65,7 +65,7 @@ Most are not supported. They are passed on so that they get a specific reject, N
 ACK_INTERVAL_S = 20
 """The longest time from sending a report to asking the drop copy's client to acknowledge it.
 
-It does not depend on HeartBtInt(108).
+If the session's HeartBtInt(108) is shorter, that is the limit instead.
 """
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
@@ -111,7 +111,7 @@ class DropCopyApplication:
         self._dispatcher_of = dispatcher_of
 
     def profile(self, session: SessionContext) -> SessionProfile:
-        """See Application. There are no start positions, because scopes determine where the backlog starts."""
+        """See Application. The profile has no `start_positions`, because the scopes decide where the backlog starts."""
         is_extended = Dialect(session.entry.dialect) is Dialect.EXTENDED
         accepted_types = RECEIVED_TYPES | {APPLICATION_MESSAGE_REQUEST} if is_extended else RECEIVED_TYPES
         return SessionProfile(accepted_types, ack_interval_s=ACK_INTERVAL_S)
@@ -169,7 +169,10 @@ class DropCopyHandler(SessionHandler):
         """By user stream: the end of the reports that the client had acknowledged before this connection."""
         self._feed_heartbeat_at: DeadlineNs | None = None
         self._status_requests: deque[_StatusRequest] = deque()
-        """The status requests that wait to be published. Input pauses meanwhile, so they are all from one read."""
+        """The status requests that wait to be published.
+
+        The session's input is paused while any wait, so the queue holds at most the requests of one socket read.
+        """
         self._writers: dict[str, ExclusivePublication] = {}
         """The order streams claimed for status requests, by `symbol partition/participant`."""
         self._last_published: dict[ExclusivePublication, tuple[int, int]] = {}
@@ -214,8 +217,8 @@ class DropCopyHandler(SessionHandler):
     def on_time(self, now: Instant) -> None:
         """Send a feed heartbeat if one is due.
 
-        It is skipped while the connection is backed up, because a missing heartbeat tells the client that its feed is
-        delayed.
+        The heartbeat is skipped while the connection's output is backed up or its input is paused. The missing
+        heartbeat then tells the client that its feed is delayed.
         """
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
@@ -283,7 +286,8 @@ class DropCopyHandler(SessionHandler):
     def _convert_mass_status(self, message: ApplicationMessage) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
         """Convert an OrderMassStatusRequest(AF).
 
-        It is charged to this session's own participant, even if it lists the orders of another participant.
+        The request counts against the quota of this session's own participant, even if it asks for the orders of
+        another participant.
         """
         self._connection.charge(BULK_COST)
         entry = self._session.entry
@@ -326,7 +330,10 @@ class DropCopyHandler(SessionHandler):
 
 
 async def _read_last_request_key(client: StreamClient, writer: ExclusivePublication) -> tuple[int, int]:
-    """Return the sequence index and MsgSeqNum of an order stream's last record, or (0, 0) if there is none."""
+    """Return the sequence index and MsgSeqNum of an order stream's last record.
+
+    Returns (0, 0) if the stream is empty, or if that record cannot be read.
+    """
     end = int(writer.next)
     with suppress(LogError):  # removed or corrupt
         async for payload in read_records(client, writer.partition, writer.name, max(0, end - 1), end):

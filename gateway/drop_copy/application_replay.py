@@ -166,7 +166,10 @@ class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
 
 
 def _check_range(requested: SequenceRange, last: int | None) -> RangeResult:
-    """Validate a range against its ApplID's `last` ApplSeqNum, which is None if the session has no such ApplID."""
+    """Check that a requested range is available.
+
+    `last` is the last ApplSeqNum sent for the range's ApplID, or None if the session has no such ApplID.
+    """
     if last is None:
         return RangeResult(requested, None, ResponseError.NO_SUCH_APPLICATION)
     return RangeResult(requested, last, ResponseError.NOT_AVAILABLE if requested.begin > last else None)

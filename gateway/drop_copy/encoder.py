@@ -1,12 +1,14 @@
 """Encodes drop copies and validates the requests of drop-copy sessions. Sans-I/O.
 
-A drop copy is the order-entry report, followed by CopyMsgIndicator(797). Three fields in front identify its source:
+A drop copy is the order-entry report, followed by CopyMsgIndicator(797) if the message type has that field. Three
+fields in front of the report identify its source:
 
 - OnBehalfOfCompID(115) is the session that received the report.
 - ApplID(1180) is the name of the user stream.
 - ApplSeqNum(1181) is the record's stream position + 1.
 
-FIX 4.4 lacks ApplID and ApplSeqNum, so the strict dialect puts their values in HopCompID(628) and HopRefID(630).
+FIX 4.4 lacks ApplID and ApplSeqNum, so only the extended dialect uses these tags. For the other dialects, this module
+puts their values in HopCompID(628) and HopRefID(630).
 """
 
 from collections.abc import Mapping
@@ -51,7 +53,7 @@ DROP_COPY_REQUEST_TYPES: Final = frozenset(
 )
 """Message types that a drop-copy session supports. Other FIX 4.4 types are rejected as NOT_ON_A_DROP_COPY.
 
-ApplicationMessageRequest requires the extended dialect. In the strict dialect the session layer rejects it.
+ApplicationMessageRequest requires the extended dialect. In every other dialect, the session layer rejects it.
 """
 
 _COPY_INDICATOR = b"797=Y\x01"
@@ -98,7 +100,7 @@ class DropCopyEncoder:
         They are left out because a drop copy needs OnBehalfOfCompID(115), a routing field, to name the originating
         session.
         """
-        return render(record, self.symbol_partition, session, False, self._dates)  # noqa: FBT003 - the order path
+        return render(record, self.symbol_partition, session, False, self._dates)  # noqa: FBT003 - positional, for speed
 
     def add_sequence_fields(self, position: int, message: Message) -> Message:
         """Add ApplID and ApplSeqNum to a message that is not a session's report."""
@@ -139,7 +141,10 @@ class MassCancelCopies:
         return None if report is None else stream.wrap(position, session, report)
 
     def state(self) -> dict[str, bytes]:
-        """Encode the mass cancels that still await responses, by session. All sessions share MAX_STATE_BYTES."""
+        """Encode the mass cancels that still await responses, by the session that requested them.
+
+        Each session gets an equal share of MAX_STATE_BYTES. Its newest requests are omitted if they do not fit.
+        """
         budget = MAX_STATE_BYTES // max(1, len(self._by_session))
         states = ((session, requests.state(budget)) for session, requests in self._by_session.items())
         return {session: state for session, state in states if state}
@@ -154,8 +159,8 @@ class MassCancelCopies:
 def resolve_participant(fields: Fields, scope: Scope) -> str | GatewayRejectReason:
     """Return the participant that a status request (H or AF) refers to, or the reject reason.
 
-    The participant must be in the scope, or own one of its accounts or sessions. If the scope has several such
-    participants, DeliverToCompID(128) must name one.
+    The participant must be in the scope, or own an account or a session that is in the scope. If several participants
+    qualify, DeliverToCompID(128) must name one.
     """
     owners = scope.owners()
     deliver_to = fields.get(Tag.DELIVER_TO_COMP_ID)

@@ -42,20 +42,20 @@ _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""
 
 MAX_UNPROVED_LOGOUTS = 3
-"""How many Logouts in a row may count as proof that the client has its reports, without any acknowledgement.
+"""The most Logouts in a row that can stand in for an acknowledgement.
 
-Without a limit, a client that fails on one report could log on and out for ever, and the report would never show as
-unread.
+If a client logs out without acknowledging its reports, it is assumed to have received them. But a client that fails on
+one report could log on and out for ever. Without this limit, that report would never show as unread.
 """
 
 
 class ClientHistory(msgspec.Struct, array_like=True):
     """What is known of a session's client besides its acknowledgements. A sequence reset does not change it.
 
-    - `logout_ends`: by user stream, the end of the reports that were sent before the last Logout that the client
-      initiated. These reports are unacknowledged, but do not count as unread.
-    - `unproved_logouts`: how often the client has logged out with unacknowledged reports since it last acknowledged
-      any.
+    - `logout_ends`: by user stream, the end of the reports that are assumed received because the client initiated a
+      Logout after they were sent. They do not count as unread. See `on_unproved_logout`.
+    - `unproved_logouts`: how many Logouts the client has initiated while it had unacknowledged reports. The count
+      restarts at 0 after a connection on which the client acknowledged any report.
     - `has_logged_out`: whether the client sent a Logout on its last connection, first or as a reply.
     """
 
@@ -91,7 +91,7 @@ class _SavedState(msgspec.Struct, array_like=True, frozen=True):
 
 
 def read_client_history(state: bytes) -> ClientHistory:
-    """Return the client's history from an encoded feed state, which is empty for a new session."""
+    """Return the client's history from an encoded feed state. For a new session, `state` is empty."""
     return msgspec.msgpack.decode(state, type=_SavedState).client if state else ClientHistory()
 
 
@@ -171,9 +171,10 @@ class DropCopyFeedState:
         The output has two kinds of item. A ReportBatch holds drop copies of single records. A plain Message is the
         response to a mass request, which is built from several records.
 
-        The records below position `unsent` have been sent already, so they only update the totals. One of them can
-        still complete the response to a mass request, because a new owner may read the streams in another order than
-        the previous owner did. The previous owner may have sent that response too, so it gets PossResend(97)=Y.
+        The records below position `unsent` have been sent already, so they update the totals but get no drop copy. One
+        of them can still complete the response to a mass request, because the session's new owner may read the streams
+        in another order than the previous owner did. Such a response gets PossResend(97)=Y, because the previous owner
+        may have sent it too.
 
         A record that is sent again after a reset is not added to the totals twice.
 

@@ -1,7 +1,7 @@
-"""Renders a drop-copy session's messages: copies of the events in its scope, status responses, replays and updates.
+"""Renders a drop-copy session's messages: event copies, status responses, replays and subscription updates.
 
-The streams may be in several user partitions. The session's journal defines the order of messages across streams
-(architecture, sessions: drop copy).
+The session's user streams may be in several user partitions. The session's journal defines the order of messages across
+streams (architecture, sessions: drop copy).
 """
 
 from collections.abc import Sequence
@@ -56,7 +56,10 @@ class DropCopyRenderer:
         self._is_feed_heartbeat_due = False
         """Whether a feed heartbeat is waiting for the backlog to drain."""
         self._is_unused = not (feed_state.client.has_logged_on or owned.sent_ends)
-        """Whether the session has never sent a drop copy or a feed heartbeat to any client."""
+        """Whether the session's feed has yet to begin.
+
+        It is False if a client has logged on earlier, or once any drop copy or feed heartbeat has been sent.
+        """
 
     def participants(self) -> list[str]:
         """See ReportRenderer."""
@@ -98,9 +101,9 @@ class DropCopyRenderer:
         feed_state = self._feed_state
         for output in feed_state.on_records(stream.name, first, records, reports, unsent):
             if not isinstance(output, ReportBatch):
-                # This is the response to a mass request. `send_summary` decides on PossResend(97) by the cause of the
-                # record that completed it, but that record is not known here. Pass the earliest cause, which at worst
-                # sets the flag needlessly.
+                # This is the response to a mass request. To decide whether to set PossResend(97), `send_summary` needs
+                # the cause of the record that completed the response. That record is not known here. So pass the
+                # earliest cause in `records`, which at worst sets the flag needlessly.
                 delivery.send_summary(stream, cause_of(records[0]), output, now)
                 delivery.save_state()
             elif output.positions:
@@ -113,7 +116,10 @@ class DropCopyRenderer:
         return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
     async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
-        """Send any overdue feed heartbeat. Then advance a subscription and the replay by one read each, if needed."""
+        """Send any overdue feed heartbeat. Then advance a subscription and the replay by one read each, if needed.
+
+        Return whether anything was read.
+        """
         if self._is_feed_heartbeat_due:
             self.send_feed_heartbeat(delivery, instant())
             self._owned.flush()
@@ -150,7 +156,7 @@ class DropCopyRenderer:
             self._owned.rejects.note_feed_heartbeat()
 
     def _build_feed_heartbeat(self, now: Instant) -> Message:
-        """Build a feed heartbeat with each stream's totals and its symbol partition's last clock tick."""
+        """Build a feed heartbeat. For each stream, it has the totals and the symbol partition's last clock tick."""
         last_ticks = {
             stream.name: dispatcher.last_ticks[stream.symbol_partition_name]
             for participant in self.participants()
@@ -163,7 +169,10 @@ class DropCopyRenderer:
     # --- replays
 
     def on_replay_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
-        """Answer a TradeCaptureReportRequest(AD) or ApplicationMessageRequest(BW), or start the replay that does."""
+        """Handle a TradeCaptureReportRequest(AD) or an ApplicationMessageRequest(BW).
+
+        The request is answered at once if that needs no reads. Otherwise a replay or a subscription answers it later.
+        """
         if message.msg_type == TRADE_CAPTURE_REPORT_REQUEST and self._subscriptions.is_addressed(message.fields):
             self._on_subscription_request(delivery, message, now)
             return
@@ -177,10 +186,11 @@ class DropCopyRenderer:
             self._owned.catch_up()
 
     def on_logon(self, delivery: ReportDelivery, now: Instant) -> None:
-        """End the subscriptions, and any replay by ApplSeqNum that a sequence reset has interrupted.
+        """End the subscriptions, and any ApplicationReplay that a sequence reset has interrupted.
 
-        A reset does not requeue the unacknowledged messages of a replay by ApplSeqNum. If that replay continued, the
-        client could miss some of them. A trade replay does continue, because its unacknowledged messages are requeued.
+        An ApplicationReplay resends drop copies by ApplSeqNum. A reset does not requeue its unacknowledged messages, so
+        the client could miss some of them if the replay continued. A TradeReplay does continue, because its
+        unacknowledged messages are requeued.
         """
         if notices := self._subscriptions.end_all():
             self._send_replayed(delivery, notices, now)
@@ -198,8 +208,8 @@ class DropCopyRenderer:
         )
 
     def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
-        # If the session requires a higher commit level, replay only the trades whose drop copies were sent. Later
-        # trades may not have reached that level yet.
+        # A session can require a higher commit level than the venue's `settle_level`. Then replay only the trades whose
+        # drop copies were sent, because later trades may not have reached that level yet.
         if self._session.level is not None:
             return _find_sent_ends(delivery)
         return {stream.name: StreamEnd(stream.end) for stream in delivery.streams()}
@@ -249,9 +259,10 @@ class DropCopyRenderer:
                 owned.fix.send_stored(*update, now)
 
     async def _catch_up_later(self) -> None:
-        """Leave live delivery.
+        """Switch the session from live delivery to reading its backlog.
 
-        This runs as a task because the dispatcher is iterating over its live sessions, which must not change meanwhile.
+        This runs as a task, so that the switch happens later. When the task is created, the dispatcher is iterating
+        over its live sessions, and none may be removed during that loop.
         """
         self._owned.catch_up()
 
@@ -259,8 +270,8 @@ class DropCopyRenderer:
         """Send the next part of a snapshot or of delayed updates, and return whether there was one."""
         if not self._subscriptions.active:
             return False
-        # Read only as far as the drop copies have been sent, and not beyond `stream.end`. After a failover, the
-        # previous owner may have sent records that have not reached this gateway yet.
+        # Read only as far as the drop copies have been sent. Stop at `stream.end` if that is lower. It can be lower
+        # after a failover, because the previous owner may have sent records that have not reached this gateway yet.
         ends = {
             stream.name: StreamEnd(min(stream.end, delivery.delivered_end(stream.name)))
             for stream in delivery.streams()

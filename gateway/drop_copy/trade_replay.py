@@ -1,4 +1,4 @@
-"""Replays a drop-copy session's trades from the user streams, beyond the FIX resend window. Sans-I/O.
+"""Replays a drop-copy session's trades from the user streams, even those too old for a FIX resend. Sans-I/O.
 
 The caller drives a replay as follows, and may send live drop copies between steps:
     replay = create_trade_replay(message.fields, scope, ends, in_progress)   # or the message that rejects the request
@@ -68,7 +68,10 @@ class ReadRequest(NamedTuple):
 
 
 class MatchedRange(NamedTuple):
-    """The range [first, end) of a stream that contains all matching records, and the number of `matches`."""
+    """The positions [first, end) of a stream in which a search found matching records.
+
+    `matches` is the number of matching records. The range may contain other records too.
+    """
 
     stream: str
     first: int
@@ -123,7 +126,7 @@ class HistoryReplay(ABC, Generic[_Output]):
         """Handle a record that does not match, during the counting pass. By default it is ignored."""
 
     def _is_after(self, record: UserStreamPayload) -> bool:
-        """Whether a non-matching record implies that no later record matches."""
+        """Whether the search can stop at this non-matching record, because all later records are out of range too."""
         return False
 
     def _count(self, name: str, first: int, end: int) -> Steps[MatchedRange]:
@@ -231,7 +234,10 @@ class TradeReplay(HistoryReplay[Message]):
         return record.cause >= self._causes.stop or record.transact_time >= self._request.until
 
     def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
-        """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
+        """Emit the trades in the range `found`.
+
+        `trades` is the number of trades in the whole response, and `remaining` is how many of them are still unsent.
+        """
         stream = DropCopyEncoder(found.stream, self._dialect)
         position, request = found.first, self._request
         while position < found.end:
@@ -252,8 +258,8 @@ class TradeReplay(HistoryReplay[Message]):
 
     def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
         if self._scope.has_settlement(record, stream) and self._request.includes(record):
-            # Send this News without an ApplSeqNum. It can overtake live drop copies that have lower numbers, and would
-            # then look out of sequence.
+            # Send this News without an ApplSeqNum. The News can overtake live drop copies of earlier records, so a
+            # number would look out of sequence.
             msg_type, body = settlement_news(stream.partition("/")[0], record)
             self._output.append((msg_type, POSS_RESEND + body))
 
@@ -264,7 +270,10 @@ class TradeReplay(HistoryReplay[Message]):
 
 
 def _list_cause_ranges(request: TradeRequest, amendments: Amendments) -> list[range]:
-    """Return ascending, disjoint ranges that contain the cause of every report that can match."""
+    """Return the ranges of causes to search, in ascending order and without overlap.
+
+    Every report that can match the request has its cause in one of these ranges.
+    """
     if request.cause is None or request.symbol_partition is None:
         return [range(FOREVER)]
     own = range(request.cause, request.cause + 1)

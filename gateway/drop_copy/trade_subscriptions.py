@@ -10,8 +10,8 @@ incomplete or the client is slow, the subscription does not buffer those records
 reads the records again later. It never reads further than the drop copies have, so it respects the session's commit
 level too.
 
-A subscription ends at the session's next Logon (docs/drop-copy/drop-copy.md, live trade capture). Only its ID is
-journalled, so that any gateway can tell the client.
+A subscription ends at the session's next Logon (docs/drop-copy/drop-copy.md, live trade capture). The journal stores
+only its ID. That is enough for any gateway to tell the client that the subscription has ended.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -135,7 +135,10 @@ class TradeSubscriptions:
         return notices
 
     def is_addressed(self, fields: Fields) -> bool:
-        """Return whether a TradeCaptureReportRequest(AD) starts or ends a subscription, or has the ID of one."""
+        """Return whether a TradeCaptureReportRequest(AD) is for `on_request` to handle.
+
+        It is if it starts or ends a subscription, or if it has the ID of an active subscription.
+        """
         request = identify_request(fields)
         return request.subscription_type != SNAPSHOT or request.request_id in self.active
 

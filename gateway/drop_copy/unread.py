@@ -11,8 +11,8 @@ even if no gateway owns the session. It has two steps:
   after several in a row without any acknowledgement.
 - Each user stream is searched from that position. The first record in scope is its oldest unread report.
 
-Every gateway that reads a drop copy's user partition measures that drop copy. It skips a session whose journal another
-gateway is writing, because that gateway measures it, and the reads would only be duplicated.
+A drop copy is measured by every gateway that reads its user partition. But while one gateway is writing the session's
+journal, the others skip the session. They would only duplicate that gateway's reads.
 
 A gateway remembers how far it has searched each stream, and stops at the first unread report. A backlog of any size
 thus costs one read, and no record is searched twice.
@@ -199,9 +199,9 @@ class UnreadMeter:
         if receipts is None:
             return
         client = read_client_history(receipts.application_state)
-        # The client has logged out too often without acknowledging anything, so its Logouts do not count as receipts
-        # any more. The searches have skipped reports because of those Logouts. Restart them from the last
-        # acknowledgement.
+        # `logout_ends` is emptied once the client has logged out too often without acknowledging anything. Its Logouts
+        # then stop counting as receipts. The searches have skipped reports because of those Logouts, so restart each
+        # search from the last acknowledgement.
         if search.client.logout_ends and not client.logout_ends:
             search.streams.clear()
         search.client = client
@@ -256,8 +256,8 @@ class UnreadMeter:
 
 
 def _is_exempt(session: SessionContext) -> bool:
-    # Use the pending settings, if any. They normally wait for a disconnect, but a change of `occasional_reader` applies
-    # at once.
+    # Use the session's pending settings, if it has any. Changed settings normally take effect at the next disconnect,
+    # but a change of `occasional_reader` applies at once.
     entry = session.entry if session.pending is None else session.pending[0]
     return session.disabled or entry.occasional_reader
 
@@ -268,13 +268,13 @@ def _find_received_ends(acked: dict[str, int], client: ClientHistory) -> dict[st
 
 
 def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out: bool) -> int:
-    """Return a report's age, counted from the market's last opening if the report is older than that.
+    """Return a report's age, leaving out the time before the market last opened.
 
-    The result is negative while the market is closed. A client need not log on then, so that time does not count
-    against it.
+    A client need not log on while the market is closed, so that time does not count against it. While the market is
+    closed, the result is negative.
 
     The exception is a client that did not log out and still lacks a report from before the close. That client has
-    failed, so the report's full age counts.
+    failed, so the report's full age is returned.
     """
     closed = _find_last_closed(schedule, now)
     if closed is None or (not has_logged_out and now - age_ns < closed.start + _CLOSING_NS):
@@ -283,7 +283,7 @@ def _limit_to_hours(age_ns: int, schedule: Schedule, now: UtcNs, has_logged_out:
 
 
 def _find_last_closed(schedule: Schedule, time: UtcNs) -> ScheduledPhase | None:
-    """Return the latest period at or before `time` in which the market is closed, or None if it never closes."""
+    """Return the market's latest closed period that starts at or before `time`, or None if the market never closes."""
     for _ in schedule.transitions:
         period = find_period(schedule, time)
         if period.phase is TradingPhase.CLOSED:

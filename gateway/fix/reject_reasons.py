@@ -77,8 +77,8 @@ class SessionRejectReason(RejectCode):
         "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1",
         "Reset the sequence numbers before sending the Logon.",
     )
-    # Keep the conventional wording, because FIX engines parse the expected MsgSeqNum out of this text. They look for
-    # the first number or the first "expecting", so neither may occur earlier in the text.
+    # Keep the conventional wording, because FIX engines parse the expected MsgSeqNum out of this text. They take the
+    # first number, or the number after the first "expecting". So add no number and no "expecting" before it.
     MSG_SEQ_NUM_TOO_LOW = (
         LOGOUT,
         NO_REASON,
@@ -243,6 +243,6 @@ LOGOUT_REQUIRED: Final = frozenset(
 )
 """The reasons for which a rejected Logon is always answered with a Logout.
 
-The peer needs the Logout's text to correct its Logon. If a Logon is rejected for any other reason, and the peer may
-have missed reports, the connection is closed without a Logout (decision 28).
+The peer needs the Logout's text to correct its Logon. If a Logon is rejected for any other reason, a peer that may have
+missed reports is disconnected without a Logout, unless its Logon asks to reset the sequence numbers (decision 28).
 """

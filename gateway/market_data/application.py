@@ -33,9 +33,10 @@ from gateway.sessions.owned_session import OwnedSession
 from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 MARKET_DATA_BEHIND_S = 5
-"""The seconds for which a session's backlog may keep growing because the client does not read fast enough.
+"""The seconds for which a client may keep falling behind because it does not read fast enough.
 
-After that, if the client's updates are also late, the backlog is discarded and the client gets new snapshots.
+This is the limit on `Backlog.lost_s`, which counts down again while the client catches up. Above the limit, if the
+client's updates are also late, the backlog is discarded and the client gets new snapshots.
 """
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for the feed to load before it opens anyway. Unloaded partitions are reported as stale."""
@@ -72,7 +73,7 @@ class MarketDataApplication:
         self._loading: dict[str, asyncio.Task[None]] = {}
         self._logged_stale: list[str] = []
         self._start_ends_ns = 0
-        """The monotonic time until which stale partitions are not logged, because they are normal during a start."""
+        """The monotonic time from which stale partitions are logged. Staleness is normal during a start."""
         self._refresh_timer = UpdateTimer(self._send_refreshes, interval_ms=0)
         """The timer that paces full refreshes. They are slow to build, so they have a timer of their own.
 
@@ -135,7 +136,8 @@ class MarketDataApplication:
             self._next_count_ns = now.monotonic + SECOND_NS
             for handler in self.handlers.values():
                 handler.check_progress()
-        # Updates clear the caches too, but a quiet market has none. Cached snapshots would then pile up.
+        # Each update clears the caches too, but a quiet market has no updates. Without this call, cached snapshots
+        # would pile up.
         self._clear_caches()
         self.update_listed()
         stale = self._list_stale(now)
@@ -165,9 +167,10 @@ class MarketDataApplication:
                 self._refresh_timer.request()
 
     def _assign_heavy_clients(self) -> bool:
-        """Move the subscriptions of heavy clients to the conflating queue. Return whether there are any such clients.
+        """Move heavy clients' incremental subscriptions to the conflating queue. Return whether any client is heavy.
 
-        A client is heavy if it has so many of the port's subscriptions that it could delay the feed for the others.
+        A client here is a participant, with all its sessions. It is heavy if it has more than HEAVY_CLIENT_PERCENT of
+        the port's subscriptions, because it could then delay the feed for the others. See `find_heavy_clients`.
         """
         counts: dict[str, int] = defaultdict(int)
         for session, handler in self.handlers.items():
@@ -211,7 +214,7 @@ class MarketDataApplication:
 
 
 class MarketDataHandler(SessionHandler):
-    """Serves one market data session. All of its messages are transient, so a resend replaces them with a gap fill."""
+    """Serves one market data session. Market data is never resent: a ResendRequest for it gets a gap fill."""
 
     sends_order_reports = False
 
@@ -266,7 +269,11 @@ class MarketDataHandler(SessionHandler):
         self._backlog.is_answering = True
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant, is_from_queue: bool = False) -> None:
-        """Send the feed's updates in one write. Those that exceed a batch or the session's room go to the backlog."""
+        """Send the feed's updates in one write.
+
+        The write is limited to _BATCH_BYTES and to the session's `room_bytes`. The remaining updates go to the backlog.
+        `is_from_queue` means that the updates come from the conflating queue of heavy clients.
+        """
         owned, subscriber = self._owned, self.subscriber
         if not owned.fix.established:
             return
@@ -338,7 +345,10 @@ class _SnapshotBacklog:
         return min(window_bytes - owned.held_bytes, _BATCH_BYTES)
 
     def send(self, room_bytes: int, now: Instant) -> int:
-        """Send pending messages until they fill `room_bytes`. Return the room that is left."""
+        """Send pending messages until they fill `room_bytes`. Return the room that is left.
+
+        The result is negative if the last messages exceeded the room.
+        """
         while room_bytes > 0 and self._subscriber.has_pending:
             is_update = self._subscriber.is_update_next
             messages = self._subscriber.pop_pending(now.wall)

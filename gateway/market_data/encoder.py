@@ -73,8 +73,8 @@ class MessageSeries:
 class Increments(NamedTuple):
     """The messages of one update for one view, and their approximate size in bytes.
 
-    An update with very many trades also has `trades`: separate messages with all of its trades except the last. They
-    are sent before `messages`, and all views share them.
+    `trades` is set if the update has more than TRADES_PER_MESSAGE trades, and the view includes trades. It has separate
+    messages with all of the trades except the last. Those are sent before `messages`, and are shared between views.
     """
 
     messages: list[Message]
@@ -125,7 +125,11 @@ class MarketDataEncoder:
         self._trades.clear()
 
     def format_prefix(self, request_id: bytes, instrument: InstrumentState, previous: int | None) -> bytes:
-        """Format the first fields of a W or X. `previous` is the book sequence number that an X continues."""
+        """Format the first fields of a snapshot (W) or an incremental refresh (X).
+
+        For an X, `previous` is the book sequence number of the subscription's previous message about this instrument.
+        For a W, it is None.
+        """
         if Tag.APPL_SEQ_NUM not in self._snapshot_tags:
             return b"262=%b\x01" % request_id
         last = b"" if previous is None else b"1350=%d\x01" % previous
@@ -317,7 +321,7 @@ class MarketDataEncoder:
     def render_list(
         self, request_id: bytes, instruments: Sequence[InstrumentState], result: ListResult, now_ns: UtcNs
     ) -> list[Message]:
-        """Return a SecurityList(y) in as many fragments as it needs. The time makes SecurityResponseID(322) unique."""
+        """Return a SecurityList(y) in as many fragments as it needs. `now_ns` makes SecurityResponseID(322) unique."""
         parts = list(split_by_size(map(self._format_definition, instruments), self.entries_bytes)) or [[]]
         fragments = []
         for number, part in enumerate(parts, 1):
@@ -354,7 +358,7 @@ class MarketDataEncoder:
 
 
 def _format_description(instrument: InstrumentState) -> str:
-    """Format the name and the description as SecurityDesc(107), on one line. Without either, format nothing."""
+    """Format the instrument's name and description as SecurityDesc(107), on one line. Return "" if it has neither."""
     text = ": ".join(filter(None, (instrument.definition.name, instrument.terms.description))).replace("\n", " ")
     return f"107={text.encode('latin-1', 'replace').decode('latin-1')}\x01" if text else ""
 
@@ -417,7 +421,10 @@ def _format_new_levels(
 
 
 def _continue_snapshot(body: bytes, parts: Iterator[list[str]], remaining: int) -> Iterator[tuple[Message, bool]]:
-    """Yield a snapshot's W, and then an X for each of `parts`. Each comes with whether another message follows."""
+    """Yield a snapshot's W, and then an X for each of `parts`. Pair each message with whether another follows.
+
+    `body` is the body of the W. `remaining` is the total number of entries in `parts`.
+    """
     yield (SNAPSHOT_FULL_REFRESH, body), remaining > 0
     for part in parts:
         remaining -= len(part)
@@ -430,7 +437,8 @@ def _encode_entries(entries: list[str], is_continued: bool) -> bytes:
     FIX has no flag for a W or X that continues in the next message. The last entry's Text(58) says so instead.
     """
     if is_continued:
-        # Insert Text(58) before AggressorSide(2446), the only field that follows it in the standard order.
+        # Insert Text(58) before AggressorSide(2446). In the standard order, no other field of our entries comes after
+        # Text.
         before, tag, after = entries[-1][:-1].partition("\x012446=")
         entries = [*entries[:-1], f"{before}{_CONTINUED}{tag}{after}\x01"]
     return f"268={len(entries)}\x01{''.join(entries)}".encode("latin-1")
@@ -505,7 +513,8 @@ _SESSION_STATUS: Final = {
 }
 """The status of the whole trading session for each phase, in order of priority.
 
-The first phase that any instrument is in decides. So one instrument in continuous trading makes the session OPEN.
+Instruments can be in different phases. Of those phases, the one that comes first here gives the status. So one
+instrument in continuous trading makes the session OPEN.
 """
 
 
@@ -517,8 +526,8 @@ def render_security_status(
     session = text = ""
     if sub_id is not None and Tag.TRADING_SESSION_SUB_ID in tags:
         session, text = f"336={TRADING_SESSION_ID.decode()}\x01625={sub_id}\x01", f"58={instrument.phase.name}\x01"
-    # FIX 4.2 lacks TradingSessionSubID(625) and Text(58) here, so TradingSessionID(336) names the phase. It also lacks
-    # the status Pre-open, so an auction is sent as Price Indication.
+    # In FIX 4.2, this message has neither TradingSessionSubID(625) nor Text(58), so TradingSessionID(336) names the
+    # phase. FIX 4.2 also lacks the status Pre-open, so an auction is sent as Price Indication.
     elif sub_id is not None:
         session = f"336={instrument.phase.name}\x01"
         status = _PRICE_INDICATION if status == _PRE_OPEN else status
@@ -540,7 +549,7 @@ def render_security_status(
 
 
 def find_session_status(instruments: Iterable[InstrumentState]) -> TradingSessionStatus:
-    """Return the status of the whole venue. Without a listed instrument, it is closed."""
+    """Return the trading session status of the whole venue. It is CLOSED if no instrument is listed."""
     phases = {instrument.phase for instrument in instruments}
     return next((status for phase, status in _SESSION_STATUS.items() if phase in phases), TradingSessionStatus.CLOSED)
 

@@ -36,7 +36,7 @@ UNSUPPORTED_TAGS: Final = (
     Tag.NO_MARKET_SEGMENTS,
     Tag.FAST_MARKET_INDICATOR,
 )
-"""Filters and instructions of a MarketDataRequest that the venue does not apply."""
+"""The filters and instructions that the venue does not support. A MarketDataRequest with one of them is rejected."""
 _QUALIFIER_TAGS: Final = (
     Tag.SETTL_DATE,
     Tag.SYMBOL_SFX,
@@ -52,7 +52,8 @@ _QUALIFIER_TAGS: Final = (
 )
 """The tags that narrow a symbol down, for example to one maturity, size or trading session.
 
-The venue has only one book for each symbol, so it rejects a request that has one of them.
+The venue has only one book for each symbol, so it rejects a request that has one of these tags. See
+`validate_instrument` for the exceptions.
 """
 
 
@@ -151,7 +152,10 @@ def parse_book_request(
 
 
 def validate_instrument(fields: Fields) -> None:
-    """Raise RequestRejectedError if the fields have one of _QUALIFIER_TAGS. A value of zero counts as absent."""
+    """Raise RequestRejectedError if the fields have one of _QUALIFIER_TAGS.
+
+    Two values are allowed: zero in any of these tags, and the venue's own ID in TradingSessionID(336).
+    """
     for tag in _QUALIFIER_TAGS:
         is_own_session = tag == Tag.TRADING_SESSION_ID and fields.get(tag) == TRADING_SESSION_ID
         if tag in fields and not ZERO.fullmatch(fields[tag]) and not is_own_session:

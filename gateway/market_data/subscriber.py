@@ -57,7 +57,7 @@ from gateway.messages.rejects import GatewayRejectReason
 from gateway.messages.value_texts import join_symbols
 
 _ALL_SYMBOLS: Final = ""
-"""Stands for the symbol in a request for the whole security list or the trading session's status."""
+"""The placeholder symbol of a request for the whole security list, or for the trading session's status."""
 _CONFLATED_NEWS: Final = news(
     "MARKET_DATA_CONFLATED", ("the session fell behind, so updates and trades were skipped", "snapshots follow")
 )
@@ -133,7 +133,7 @@ class FixSubscriber:
 
     def __init__(self, market: SharedMarket, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
         self.notice: Message | None = None
-        """The News that explains the next snapshots, if the client did not request them."""
+        """The unsent News that tells the client why it will get snapshots that it did not request; otherwise None."""
         self.backlog: Backlog[Message] = Backlog(encoder.output, _measure)
         self._waiting: dict[tuple[_Subscription, str], None] = {}
         """The (subscription, symbol) pairs that have had an update in the backlog since it was last empty.
@@ -151,11 +151,17 @@ class FixSubscriber:
         Each value is the end of the backlog when the snapshot was scheduled. The updates up to there are sent first.
         """
         self.changed_views: dict[tuple[_Subscription, str], None] = {}
-        """The (subscription, symbol) pairs that get full refreshes, and have changed since `schedule_refreshes`."""
+        """The (subscription, symbol) pairs that are due a full refresh.
+
+        Their subscriptions are not incremental, and their data has changed since the last `schedule_refreshes`.
+        """
         self.queued_views: set[tuple[_Subscription, str]] = set()
         """The (subscription, symbol) pairs that get their updates through the ConflatingQueue of heavy clients."""
         self._staleness_after: int | None = None
-        """The backlog position up to which updates must be sent before the next notice about a partition."""
+        """The backlog position up to which updates must be sent before the next staleness notice about a partition.
+
+        It is None if no such notice is waiting.
+        """
         self._late: set[str] = set()
         """The symbols whose updates reach this client late."""
         self._late_changes: set[str] = set()
@@ -253,7 +259,9 @@ class FixSubscriber:
     # --- updates
 
     def assign_to_queue(self, is_heavy: bool) -> None:
-        """Move all incremental subscriptions to the conflating queue if `is_heavy`, and otherwise back to the feed.
+        """Move the incremental subscriptions to the conflating queue if `is_heavy`, and otherwise back to the feed.
+
+        A symbol that waits for its snapshot stays on the feed.
 
         Call this only while the conflating queue is empty. A subscription would otherwise miss or repeat updates.
         """
@@ -269,7 +277,10 @@ class FixSubscriber:
     def on_updates(
         self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs, is_from_queue: bool = False
     ) -> list[Message]:
-        """Return the messages for the feed's updates that fit in `room_bytes`. The others wait in the backlog.
+        """Render the feed's updates, and return the messages that can be sent now.
+
+        Messages that do not fit in `room_bytes` go to the backlog. All messages go there if earlier updates are
+        waiting, or if a snapshot is partly sent.
 
         Full refreshes are not rendered here, but wait for `schedule_refreshes`. Rendering a deep book is slow, and
         would delay the updates of other sessions.
@@ -281,8 +292,8 @@ class FixSubscriber:
                     continue
                 if ((subscription, symbol) in self.queued_views) != is_from_queue:
                     continue
-                # This symbol needs a snapshot, not an update. Schedule it again, in case the last attempt was dropped
-                # because the feed did not have the instrument yet.
+                # Without a sequence number, this symbol needs a snapshot, not an update. Schedule the snapshot again:
+                # the last attempt was dropped if the feed did not have the instrument yet.
                 if sequence is None:
                     self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
@@ -398,7 +409,10 @@ class FixSubscriber:
         return Increments(messages, size)
 
     def _prepare_update(self, subscription: _Subscription, symbol: str, rendered: Increments) -> Iterator[Message]:
-        """Record that an update is sent, and return its shared messages with the subscription's own fields."""
+        """Record that an update is sent, and return its messages.
+
+        Other subscriptions may share `rendered`. This adds the subscription's own fields to the start of each message.
+        """
         first = later = subscription.route
         if subscription.book is not None:
             instrument, format_prefix = self._market.instruments[symbol], self._encoder.format_prefix
@@ -410,7 +424,7 @@ class FixSubscriber:
         return _add_prefixes(subscription, rendered.render(), first, later)
 
     def _prepare_snapshot(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
-        """Record that a snapshot is sent, and return its messages with the subscription's own fields."""
+        """Record that a snapshot is sent, and return its messages with the subscription's own fields prepended."""
         if subscription.book is None:
             subscription.sequences[symbol] = 0
             return _add_route(subscription.route, rendered)
@@ -476,7 +490,11 @@ class FixSubscriber:
         return self._continuation is None and self.backlog.start < next_snapshot_at
 
     def pop_pending(self, now_ns: UtcNs) -> list[Message]:
-        """Return the notices that are due, or else the next message of a snapshot or of the backlog."""
+        """Return the next messages to send: due notices, the next part of a snapshot, or an update from the backlog.
+
+        Call this only while `has_pending` is true. The result may still be empty, for example if the feed does not have
+        a snapshot's instrument yet.
+        """
         if self._late_changes:
             return self._announce_lateness()
         if self._continuation is not None:
@@ -496,7 +514,7 @@ class FixSubscriber:
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
             return []  # The feed lacks the instrument so far. Its first update schedules the snapshot again.
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST and not self._market.is_loaded:
-            return []  # The status depends on all instruments. The feed's next update schedules it again.
+            return []  # The status depends on all instruments. The feed's next update schedules the snapshot again.
         messages = self._prepare_snapshot(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
@@ -510,13 +528,13 @@ class FixSubscriber:
         return [(msg_type, continuation.prefix + body)]
 
     def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: UtcNs) -> list[Message]:
-        """Return a snapshot or, for a book, only its first message."""
+        """Return a snapshot's messages. For a book, return only the first, and leave the rest in `_continuation`."""
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             instrument = instruments[symbol]
-            # A book that has never changed has no time, so use the time that the feed has reached in its partition. The
-            # gateway's clock could be too late for this snapshot: the book's first order may already exist, but not
-            # have reached the feed.
+            # A book that has never changed has no time, so use the time that the feed has reached in its partition. Do
+            # not use the gateway's clock: the book's first order may be on its way to the feed. The snapshot would then
+            # show an empty book at a time when that order already existed.
             book_time = instrument.time or self._market.partitions[instrument.partition].time
             snapshot = encoder.render_snapshot(instrument, subscription.book.view, book_time)
             message, is_continued = snapshot.render(0)
@@ -544,9 +562,9 @@ class FixSubscriber:
         return sorted(name for name in {*stale, *announced} if announced.get(name, False) != (name in stale))
 
     def _take_due_staleness_changes(self) -> list[str]:
-        """Return the partitions that need a staleness notice, once all earlier updates have been sent.
+        """Return the partitions that need a staleness notice, or an empty list while earlier updates are unsent.
 
-        The notice must wait, because MARKET_DATA_CURRENT tells the client that it has all updates.
+        The notice must wait for those updates, because MARKET_DATA_CURRENT tells the client that it has all updates.
         """
         if partitions := self._find_staleness_changes():
             if self._staleness_after is None:
@@ -579,7 +597,10 @@ class FixSubscriber:
 
 
 def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) -> list[InstrumentState]:
-    """Return the instruments of a security list subscription that were listed, changed or delisted."""
+    """Return the instruments that `updates` list, change or delist, for a security list subscription.
+
+    `symbol` is the subscribed symbol, or _ALL_SYMBOLS.
+    """
     symbols = updates if symbol == _ALL_SYMBOLS else (symbol,)
     selected = (updates[each] for each in symbols if each in updates)
     return [update.instrument for update in selected if update.is_new_instrument or update.is_new_definition]

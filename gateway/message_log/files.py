@@ -26,12 +26,12 @@ HEADER = struct.Struct("<BqQI")
 UNIDENTIFIED = "_unidentified"
 """The session name under which a connection is logged if it named no known session. No CompID starts with `_`."""
 _FILES_PER_LOG = 8
-"""The number of files into which a full log is divided. Each file may grow to this fraction of the log's size limit."""
+"""The number of files into which a full log is divided. With 8, a file may grow to an eighth of the log's limit."""
 _MAX_FILES = 100
 """The maximum number of files in a log, however small they are.
 
-Small files can pile up, because each start of a gateway begins a new file. It does so because the previous file may end
-in a half-written chunk.
+Small files can pile up, because a gateway begins a new file after each start. It cannot append to the previous file,
+which may end in a half-written chunk.
 """
 
 
@@ -56,7 +56,7 @@ class Chunk(NamedTuple):
 
 
 def logs_directory(data_dir: Path) -> Path:
-    """Return the directory that has a subdirectory for each gateway."""
+    """Return the root directory of all message logs. It has one subdirectory for each gateway."""
     return data_dir / "messages"
 
 

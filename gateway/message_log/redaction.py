@@ -108,7 +108,11 @@ class Redactor:
         return end, secret is None
 
     def _begin_secret(self, before: bytes) -> None:
-        """Decide how to find the end of a credential. A data field without a length is masked up to the CheckSum."""
+        """Start masking a credential, and decide how to find its end. `before` is the input that precedes its value.
+
+        An ordinary field ends where the next field starts. A data field may contain SOH, so its length field gives its
+        end. If the length field is missing, everything up to the CheckSum is masked.
+        """
         self._sum_change = self._sum_change or 0
         self._end = _TRAILER if before[:-1].endswith(tuple(_LENGTH_TAGS)) else _FIELD_START
         length = _LENGTH.search(before)

@@ -25,14 +25,17 @@ from gateway.message_log.redaction import Redactor
 
 _WRITE_INTERVAL_S = 0.1
 _LOGS_PER_WRITE, _WRITES_PER_ROUND = 16, 10
-"""The minimum number of logs in one batch, and the number of batches within which every log must be written.
+"""The usual number of logs in one batch, and the number of batches within which every log must be written.
 
-A batch takes the logs that have waited longest: 16 of them, or a tenth of all logs if that is more. No log then waits
-for more than about a second. Batches are kept small because each log costs four system calls, and after each call the
-thread takes the GIL from the event loop.
+A batch takes the logs that have waited longest: up to 16 of them, or about a tenth of all logs if that is more. No log
+then waits for more than about a second. Batches are kept small because each log costs four system calls, and after each
+call the thread takes the GIL from the event loop.
 """
 _URGENT_QUEUE_SHARE = 8
-"""The fraction of the queue's limit above which writing is urgent: 8 means an eighth. A batch then takes all logs."""
+"""The divisor of the queue's limit that gives the threshold for urgent writing.
+
+With 8, writing is urgent once the queue is more than an eighth full. A batch then takes all logs.
+"""
 _IN, _OUT = int(ChunkKind.IN), int(ChunkKind.OUT)
 _CLOSE_TIMEOUT_S = 2.0
 _WARNING_INTERVAL_NS = 60_000_000_000
@@ -56,10 +59,13 @@ class MessageLogLimits:
     """Maximum size of each log of unauthenticated connections. The oldest files are deleted."""
 
     message_log_queue_bytes: int = 33_554_432
-    """Maximum data that waits for the disk. Further data is dropped, counted and logged."""
+    """Maximum data that waits for the disk. Further data is dropped, and the loss is counted and logged."""
 
     message_log_free_bytes: int = 268_435_456
-    """Free disk space that is left for the sequenced log. Below it, data is dropped, counted and logged."""
+    """Free disk space that is reserved for the sequenced log.
+
+    With less free space, data for the message logs is dropped. The loss is counted and logged.
+    """
 
 
 class MessageLog:
@@ -214,7 +220,10 @@ class ConnectionLog:
             self._logs.enqueue(self._target, HEADER.pack(_OUT, wall_time(), self._id, len(data)), data)
 
     def authenticate(self, purpose: str) -> None:
-        """Note that the connection has authenticated. Its held and future traffic goes to its session's log."""
+        """Note that the connection has authenticated, and send its held and future traffic to its session's log.
+
+        `purpose` is the kind of session, such as "market_data". It selects the log's size limit.
+        """
         self._release(purpose, self._held_bytes)
 
     def close(self, reason: str) -> None:

@@ -150,7 +150,8 @@ def build_request_ack(
 ) -> Message:
     """Build an ApplicationMessageRequestAck(BX).
 
-    `messages` is the number of replayed messages that will follow, or None if the request is not for a replay.
+    `messages` is the number of replayed messages that will follow. It is None if the request is not for a replay, or is
+    rejected as a whole.
     """
     is_retransmission = request.request_type == RETRANSMISSION
     body = encode_fields(

@@ -1,11 +1,11 @@
-"""Renders the records of user streams as ExecutionReport(8) and OrderCancelReject(9).
+"""Renders the records of user streams as ExecutionReport(8), OrderCancelReject(9) or BusinessMessageReject(j).
 
 A body is everything after the header. It normally depends only on the record, so it is rendered once for all
 recipients. The exception is when one session cancels or replaces another session's order. The requester then gets a
 reply, and the order's own session gets a report that names the requester.
 
-All values are valid in a stock FIX 4.4 dictionary. A body is built as text and encoded as Latin-1, which restores the
-bytes that the member sent.
+All values are valid in a stock FIX 4.4 dictionary, except those that a sandbox scripts. A body is built as text and
+encoded as Latin-1, which restores the bytes that the member sent.
 """
 
 from typing import Final
@@ -64,7 +64,7 @@ from gateway.messages.value_texts import (
 SCRIPTED_END_TEXT: Final = "SCRIPTED: a rule or a command of the sandbox ended the order"
 
 # ExecRestatementReason(378) is 8, Market Option, if the venue decided to cancel. It is 99, Other, if the member's own
-# instructions caused the cancel, as with an IOC remainder, because no other value fits (FIX 4.4 vol. 2).
+# instructions caused the cancel, as with an IOC remainder. FIX 4.4 (vol. 2) has no better value for that case.
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.IMMEDIATE_REMAINDER: "378=99\x0158=IMMEDIATE_REMAINDER: "
     "unfilled quantity of an immediate-or-cancel order\x01",
@@ -138,7 +138,11 @@ _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, Orde
 """The report types whose fields a sandbox's step can override. A set lookup is faster than `isinstance`."""
 VERBATIM_MESSAGE: Final = b"UV"
 TRANSLATED_MESSAGE: Final = b"UT"
-"""The private MsgTypes that wrap a ScriptedMessage in XmlData(213). A sandbox's proxy unwraps it for the client."""
+"""The private MsgTypes that wrap a ScriptedMessage in XmlData(213).
+
+A sandbox's proxy unwraps the message for the client. It translates the content of a TRANSLATED_MESSAGE to the client's
+FIX version, and sends that of a VERBATIM_MESSAGE as written.
+"""
 _MASS_CANCEL: Final = CancelReason.MASS_CANCEL
 _DIGITS: Final = "0123456789ABCDEF"
 """The OrdStatus(39) character for each numeric value of an OrdStatus. Indexing is faster than formatting an enum."""
@@ -147,8 +151,8 @@ _DIGITS: Final = "0123456789ABCDEF"
 def render(report: Report, partition: str, session: str, routed: bool = True, dates: TradeDates = UTC_DATES) -> Message:
     """Render a report as (MsgType, body) for `session`. `partition` is the symbol partition that produced it.
 
-    The body starts with any reply routing fields, unless `routed` is False. Raises ValueError for a kind of record that
-    has no message of its own.
+    If `routed` is True and `session` is the report's own session, the body starts with any reply routing fields. Raises
+    ValueError for a kind of record that has no message of its own.
     """
     msg_type = EXECUTION_REPORT
     # New-order acknowledgements and fills are the hot path, so they are formatted inline, without `_format_order`.
@@ -219,7 +223,11 @@ def _format_other(report: Report, partition: str, dates: TradeDates) -> tuple[by
 
 
 def _apply_options(text: str, report: Report, options: OrderOptions) -> str:
-    """Apply a sandbox's overrides to a report. OrdStatus(39) is overridden only while the order is live."""
+    """Apply a sandbox's overrides to a report.
+
+    `options.status` replaces OrdStatus(39), but only in the reports of _REPORTS_OF_LIVE_ORDERS. The fields of
+    `options.overrides` apply to any report.
+    """
     if options.status is not None and isinstance(report, _REPORTS_OF_LIVE_ORDERS):
         text = _override_fields(text, f"39={_DIGITS[options.status]}\x01")
     return _override_fields(text, options.overrides.decode("latin-1")) if options.overrides else text
@@ -262,7 +270,11 @@ def _format_event(report: Report, partition: str, exec_type: str, ord_status: st
 
 
 def derive_ord_status(report: OrderReport) -> str:
-    """Return the OrdStatus(39) with the highest precedence: Filled, Partially filled, New (FIX 4.4 vol. 4)."""
+    """Derive OrdStatus(39) from the order's quantities.
+
+    The result is the first that applies of Filled, Partially filled and New, which is their precedence in FIX 4.4 vol.
+    4.
+    """
     if not report.leaves_qty:
         return "2"
     return "1" if report.cum_qty else "0"
@@ -270,8 +282,8 @@ def derive_ord_status(report: OrderReport) -> str:
 
 def _format_canceled(report: OrderCanceled, partition: str, session: str) -> str:
     requester = report.requester
-    # Only the reply to a session's own cancel request has OrigClOrdID(41). In the other cases the cancel is unsolicited
-    # for this session, and Text(58) gives the cause (order-state matrices, D).
+    # Only the reply to a session's own OrderCancelRequest(F) has OrigClOrdID(41). Every other cancel is reported as
+    # unsolicited, and Text(58) gives the cause (order-state matrices, D).
     if requester is None:
         reason = _CANCEL_REASON_FIELDS[report.reason]
     elif report.reason is _MASS_CANCEL:
@@ -391,8 +403,8 @@ def _format_admission_reject(report: _RequestReject) -> str:
 
 
 def _format_symbol_and_side(report: OrderRejected | StatusUnknown) -> str:
-    # The reject of a quarantined record repeats its side, which can be any number. Report an invalid side as 7,
-    # Undisclosed.
+    # The reject of a quarantined record repeats that record's side, which can be any number. Report an invalid side as
+    # 7, Undisclosed.
     return f"55={report.symbol}\x0154={SIDE_CODES.get(report.side, b'7').decode()}\x01"
 
 

@@ -42,13 +42,13 @@ class TotalsState(NamedTuple):
 class RunningTotals:
     """Running totals of the drop copies that a session was sent from one user stream. They restart each day.
 
-    - `day` is the UTC date of the latest report's TransactTime(60).
+    - `day` is the UTC date of the latest report's TransactTime(60), as the time of that day's midnight.
     - `reports` counts ExecutionReports(8), OrderCancelRejects(9) and settlements.
     - `fills` counts executions.
     - `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32.
     - `first` is the 1-based stream position of the first report counted. That is the day's first report, unless
       counting began later.
-    - `end` is the next stream position to read.
+    - `end` is the next stream position to read, counted from 0.
 
     To start in the middle of a stream, pass a state with only `end` set.
     """
@@ -61,7 +61,10 @@ class RunningTotals:
         self._day_end = self.day + DAY_NS if self.day else 0
 
     def add(self, copied: TapeRecord | None) -> None:
-        """Advance past the next record. Pass it as `copied` if the session was sent a drop copy of it, or else None."""
+        """Advance past the next record of the stream.
+
+        `copied` is that record if the session was sent a drop copy of it. Otherwise it is None, and only `end` changes.
+        """
         self.end += 1
         if copied is None:
             return
@@ -203,12 +206,20 @@ def _free_text_news(headline: str, text: str, fields: bytes = b"") -> Message:
 
 
 def _to_ascii(text: str) -> str:
-    """Reduce text to printable ASCII. Line breaks and tabs become spaces, and any other character becomes `?`."""
+    """Reduce text to printable ASCII.
+
+    Each whitespace character, such as a line break, becomes a space. Any other character that is not printable ASCII
+    becomes `?`.
+    """
     return re.sub(r"[^ -~]", "?", re.sub(r"\s", " ", text))
 
 
 def _encode_text(tag: int, length_tag: int, text: str) -> bytes:
-    """Encode text as an ASCII field. If that changes the text, also add the Encoded length and data fields in UTF-8."""
+    """Encode text as an ASCII field with the given `tag`.
+
+    If the reduction to ASCII changes the text, two more fields carry the original in UTF-8: its length in `length_tag`,
+    and its bytes in the next tag. For Text(58), these are EncodedTextLen(354) and EncodedText(355).
+    """
     plain, exact = _to_ascii(text).encode(), text.encode()
     encoded = b"" if plain == exact else b"%d=%d\x01%d=%b\x01" % (length_tag, len(exact), length_tag + 1, exact)
     return b"%d=%b\x01%b" % (tag, plain, encoded)
@@ -226,15 +237,18 @@ def never_sent_news(lost: LostRange) -> Message:
 
 
 def journal_lost_news() -> Message:
-    """Build the News which warns that messages may be missing after a sequence reset.
+    """Build the News which warns that messages from before a sequence reset may be missing.
 
-    Unacknowledged messages are normally repeated after a reset, but the journal has lost them.
+    Unacknowledged messages are normally repeated after a reset. This News is for a journal that has lost them.
     """
     return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
 
 
 def data_lost_news(losses: Iterable[tuple[str, RecordsLost]]) -> Message:
-    """Build the News that reports data losses which the operator has accepted. Each is (symbol partition, loss)."""
+    """Build the News that reports data losses which the operator has accepted.
+
+    Each item of `losses` is a pair of a symbol partition and its loss.
+    """
     parts = (
         f"{partition} lost positions {loss.first} to {loss.next_id - 1} "
         f"after {timestamp_text(loss.intact_until).decode()}"

@@ -57,7 +57,11 @@ _SUCCESSFUL = 0
 
 @unique
 class TradeRejectReason(Enum):
-    """A reason for rejecting a request: (TradeRequestResult(749), sentence). The name is the code in Text(58)."""
+    """A reason for rejecting a request.
+
+    The value is a pair of TradeRequestResult(749) and an explanation. Text(58) has the name of the reason, followed by
+    the explanation.
+    """
 
     UNSUPPORTED_TRADE_REQUEST_TYPE = (8, "TradeRequestType(569) must be 0 or 1")
     UNSUPPORTED_CRITERION = (OTHER, "the supported filters are tags 580 (with 60 or 75), 17, 880 and 55")

@@ -16,7 +16,10 @@ from gateway.fix.dictionary.tags import Tag
 from gateway.messages.dictionary.echo import ECHOED_TERMS
 
 AVG_PX_DECIMALS: Final = 8
-"""The number of decimals to which AvgPx(6) is rounded, half up. If the tick size has more decimals, those apply."""
+"""The number of decimals to which AvgPx(6) is rounded, half up.
+
+If the tick size has more decimals, AvgPx is rounded to that many instead.
+"""
 
 ORDER_TYPE_CODES: Final = {int(it): "K" if it is OrderType.MARKET_TO_LIMIT else str(int(it)) for it in OrderType}
 """OrdType(40) for each OrderType."""
@@ -88,7 +91,7 @@ class UnitTexts:
 
 
 def _append_echo(text: str, echo: bytes) -> str:
-    """Append the echoed fields. An echoed tag of ECHOED_TERMS replaces the venue's own field with that tag."""
+    """Append the echoed fields. If an echoed tag is in ECHOED_TERMS, remove the venue's own field with that tag."""
     for tag in _ECHOED_TERM.findall(b"\x01" + echo):
         text = re.sub(f"\x01{tag.decode()}=[^\x01]*", "", text)
     return text + echo.decode("latin-1")

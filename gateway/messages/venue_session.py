@@ -35,7 +35,11 @@ def create_session(
     allow_sequence_reset: bool = True,
     ack_interval_s: int = 0,
 ) -> Session:
-    """Create a session with the venue's dictionary and policy. See SessionSettings for the arguments."""
+    """Create a session with the venue's dictionary and policy.
+
+    `numbers` are the sequence numbers to start from. `echo_tags` are the extra tags that an order or replace may carry,
+    and that its reports echo. See SessionSettings for the other settings.
+    """
     echoed = encode_tags(echo_tags)
     ignored = frozenset((*encode_tags(ignored_tags), *echoed))
     translation = translation_to(wire_format)
@@ -76,7 +80,7 @@ class _VenuePolicy:
     def validate_undefined_tag(
         self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
     ) -> SessionRejectReason | None:
-        """Return any reason to reject an undefined tag. Custom tags in an order pass, and are checked later."""
+        """Return the reason to reject a tag that the dictionary lacks, or None. See `validate_extra_tag`."""
         return validate_extra_tag(dictionary.begin_string, msg_type, tag)
 
     def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
@@ -89,7 +93,7 @@ class _VenuePolicy:
             return describe_invalid_option("CancelOnDisconnect", Tag.CANCEL_ON_DISCONNECT, fields, "Y or N")
         if first is None:
             return None
-        # Allow no password change in mid-session, because such a Logon is not authenticated.
+        # A mid-session Logon may not change the password, because only a connection's first Logon is authenticated.
         if Tag.NEW_PASSWORD in fields:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format(detail="connect again to change it")
         if fields.get(Tag.CANCEL_ON_DISCONNECT) not in (None, first.get(Tag.CANCEL_ON_DISCONNECT)):

@@ -1,7 +1,7 @@
 """The gateway's part of cancel on disconnect: publishes connects and disconnects to every symbol partition.
 
-Matchers decide which orders to cancel (exchange.matching.connection_tracker). All partitions must
-agree before a Logon is answered (gateway.order_entry.connection_state).
+Matchers decide which orders to cancel (exchange.matching.connection_tracker). Before the gateway answers a Logon, it
+waits for all partitions to agree on whether the last disconnect canceled them (gateway.order_entry.connection_state).
 """
 
 import asyncio
@@ -49,6 +49,9 @@ class CancelOnDisconnect:
         self, session: SessionContext, orders: OrderStreams, logon: Fields, dispatcher: ReportDispatcher
     ) -> None:
         """Publish the connect, and wait until all partitions agree on the outcome of the previous disconnect.
+
+        The wait ends after DISCONNECT_OUTCOME_TIMEOUT_S at the latest. Nothing is done if neither this connection nor
+        the previous one has cancel on disconnect.
 
         A member token's session has stricter rules:
 

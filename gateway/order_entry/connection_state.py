@@ -2,7 +2,7 @@
 
 Each matcher decides on cancel on disconnect from the records of its own partition
 (exchange.matching.connection_tracker). Matchers can therefore disagree. If a client reconnects just as the grace period
-ends, one matcher may cancel its orders, while another sees the Logon in time and keeps them.
+ends, one matcher may cancel the orders, while another sees the Logon in time and keeps them.
 
 The session's owner detects this before it answers the Logon. It *completes* the cancel, by telling the remaining
 matchers to cancel too. A disconnect thus takes effect in every partition or in none.
@@ -23,8 +23,8 @@ from gateway.sessions.handler import ConnectionEnd
 class DisconnectSettings:
     """A session's cancel on disconnect settings.
 
-    `cancels` enables cancel on disconnect. `grace_ticks` is the delay from the disconnect to the cancel, in base ticks.
-    With `good_till_cancel`, GTC orders are canceled too. With `always`, every end of a connection counts as a
+    `cancels` enables cancel on disconnect. `grace_ticks` is the delay from the disconnect to the cancel, in base ticks
+    (100 ms). With `good_till_cancel`, GTC orders are canceled too. With `always`, every end of a connection counts as a
     disconnect, even a Logout.
     """
 
@@ -76,7 +76,10 @@ class SessionConnectionState:
         return encode(DisconnectCompleted(sequence_index, last_number, previous_token, good_till_cancel))
 
     def on_report(self, symbol_partition: str, report: ConnectionStateReported) -> None:
-        """Handle a ConnectionStateReported for this session. Reports about earlier connections are ignored."""
+        """Handle a ConnectionStateReported for this session.
+
+        A report about an earlier connection is ignored, unless its `canceled_for` covers this connection too.
+        """
         if report.fencing_token >= self._fencing_token or report.canceled_for >= self._fencing_token:
             self._reports[symbol_partition] = report
 
@@ -119,8 +122,8 @@ class SessionConnectionState:
     def end(self, end: ConnectionEnd, sequence_index: int, last_number: int) -> list[bytes]:
         """Return the disconnect records, which go to every partition.
 
-        If there is no grace period, a second record tells the matchers to cancel the orders at once. Without it, the
-        orders would stay live until the next clock tick.
+        If the orders are to be canceled and there is no grace period, a second record tells the matchers to cancel them
+        at once. Without that record, the orders would stay live until the next clock tick.
         """
         settings, token = self._settings, self._fencing_token
         cancels = settings.cancels and (end is ConnectionEnd.LOST or settings.always)

@@ -1,8 +1,8 @@
-"""Converts orders and order requests (D, F, G and H) to records for a session's order streams. Sans-I/O.
+"""Converts orders, cancels, replaces, status requests and mass requests to order stream records. Sans-I/O.
 
 The gateway never answers an order itself. A request that cannot be routed or converted is still sequenced, and a
-matcher rejects it (architecture, rejections). The session sends a Reject(3) only for a violation of FIX 4.4. Text is
-decoded as Latin-1, which preserves every byte.
+matcher rejects it (architecture, rejections). The session sends a Reject(3) only for a violation of FIX 4.4, or for an
+identifier that is too long. Text is decoded as Latin-1, which preserves every byte.
 """
 
 import re
@@ -77,8 +77,8 @@ MASS_REQUEST_TYPES = frozenset((ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQ
 SingleRequest = NewOrder | InvalidOrder | CancelOrder | InvalidCancel | ReplaceOrder | InvalidReplace | StatusRequest
 """The record for a message of one of SINGLE_REQUEST_TYPES."""
 
-# Maps every valid Side(54) to the side that reports state. H (sell undisclosed) becomes 7 (undisclosed), because
-# reports are rendered as FIX 4.4, which lacks H.
+# Maps every valid Side(54) to the side that the venue puts in its reports. H (sell undisclosed) becomes 7
+# (undisclosed), because reports are rendered as FIX 4.4, which lacks H.
 _FIX_SIDES = {code: side for side, code in SIDE_CODES.items()} | {b"H": 7}
 _LIMIT = int(OrderType.LIMIT)
 _PRICED_TYPES = frozenset((_LIMIT, int(OrderType.STOP_LIMIT)))
@@ -88,14 +88,19 @@ _CURRENCY_PAIR = re.compile(rb"(\w{3,})/\w{3,}")
 IDENTIFIER_BYTES = 64
 """Maximum length of an identifier. A longer one causes Reject 373=5.
 
-Applies to ClOrdID(11), OrigClOrdID(41), OrderID(37), OrdStatusReqID(790), Account(1) and Symbol(55); to routing
-fields such as SenderSubID(50) and OnBehalfOfCompID(115); and to TradeRequestID(568) and ApplReqID(1346).
+It applies to:
+- ClOrdID(11), OrigClOrdID(41), OrderID(37), Account(1), Symbol(55) and SelfMatchPreventionID(2362).
+- Routing fields, such as SenderSubID(50) and OnBehalfOfCompID(115).
+- Request IDs, such as OrdStatusReqID(790), TradeRequestID(568) and ApplReqID(1346).
 """
 
 
 @dataclass(frozen=True, slots=True)
 class SessionReject:
-    """A FIX 4.4 violation, to be answered with Reject(3). `tag` is RefTagID(371); `detail` may be empty."""
+    """A FIX 4.4 violation or an overlong identifier, to be answered with Reject(3).
+
+    `tag` is RefTagID(371). `detail` may be empty.
+    """
 
     reject_reason: SessionRejectReason
     tag: bytes
@@ -134,9 +139,9 @@ _REQUEST_IDENTIFIERS = (
 
 _SIDES = SupportedValues(RejectReason.UNSUPPORTED_SIDE, {b"%d" % side: side for side in Side})
 _ON_CLOSE_TYPES = {b"5": int(OrderType.MARKET), b"B": _LIMIT}
-"""The OrdType(40) values market on close and limit on close, each with its plain order type.
+"""Maps the OrdType(40) values market on close and limit on close to the order types market and limit.
 
-FIX 4.2 uses them in place of TimeInForce(59)=7.
+FIX 4.2 uses these values in place of TimeInForce(59)=7.
 """
 _ORDER_TYPES = SupportedValues(
     RejectReason.UNSUPPORTED_ORDER_TYPE,
@@ -147,9 +152,9 @@ _ON_CLOSE_TIMES_IN_FORCE = SupportedValues(
 )
 _TIMES_IN_FORCE = SupportedValues(RejectReason.UNSUPPORTED_TIME_IN_FORCE, {b"%d" % it: int(it) for it in TimeInForce})
 _IMMEDIATE = (TimeInForce.IMMEDIATE_OR_CANCEL, TimeInForce.FILL_OR_KILL)
-# The times in force that a replace of a limit order may have. They exclude IOC and FOK, because such an order never
-# rests. The gateway has to check this before it parses the price, because this reject takes precedence over price
-# errors (rules.md). The matcher's own check would come too late for that.
+# The times in force that a replace of a limit order may have. IOC and FOK are excluded, because an IOC or FOK order
+# never rests. This reject takes precedence over price errors (rules.md). The gateway finds those errors before the
+# matcher sees the request, so it must check the time in force too, and do so first.
 _RESTING_TIMES_IN_FORCE = SupportedValues(
     RejectReason.UNSUPPORTED_TIME_IN_FORCE, {code: it for code, it in _TIMES_IN_FORCE.items() if it not in _IMMEDIATE}
 )
@@ -170,11 +175,14 @@ class _Listing:
         self.option_values = ValueParser(latest.units, self.lots)
         pair = _CURRENCY_PAIR.fullmatch(symbol)
         self.base_currency = pair[1] if pair else b""
-        """EUR for the symbol EUR/USD; empty if the symbol is not a currency pair."""
+        """The base currency, such as EUR for the symbol EUR/USD. Empty if the symbol is not a currency pair."""
 
 
 class RequestConverter:
-    """Converts requests to records, and routes them by OrderID if present, otherwise by symbol.
+    """Converts requests to records, and chooses their symbol partitions.
+
+    A cancel, replace or status request goes to the partition that its OrderID(37) names, if there is one. Other
+    requests are routed by symbol.
 
     `references` maps each symbol partition to its reference data, and may grow at run time. Fields are checked in the
     order of the reject precedence (docs/reference/rules.md).
@@ -201,8 +209,11 @@ class RequestConverter:
     ) -> tuple[str, SingleRequest] | SessionReject:
         """Convert one of SINGLE_REQUEST_TYPES to (symbol partition, record), or to a session reject.
 
-        The session has already validated the required tags and TransactTime(60). If `unsupported` describes an
-        unsupported field, an order or replace is rejected. Raises ValueError for any other MsgType.
+        Raises ValueError for any other MsgType. The session has already validated the required tags and
+        TransactTime(60).
+
+        `unsupported` is the description of an unsupported field that the caller has found, or None. If it is set, an
+        order or replace is converted to a record that the matcher will reject.
         """
         msg_type, fields = message.msg_type, message.fields
         if Tag.SECURITY_ID in fields:
@@ -241,8 +252,8 @@ class RequestConverter:
         """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
 
         `reject_reason` is set if an order or replace has failed admission, and the matcher then rejects it. The record
-        still goes to the message's normal partition. A resend that passes admission would go there too, and that
-        partition must recognize it as already sequenced (architecture, sessions).
+        still goes to the partition that `convert` chooses. A later resend may pass admission, and would go there. That
+        partition must have the original, to recognize the resend as already sequenced (architecture, sessions).
 
         The record of a rejected replace keeps the requested terms. The matcher needs them, because it still reduces or
         cancels the order if the replace asked for less risk (a refused replace).
@@ -288,8 +299,8 @@ class RequestConverter:
     ) -> tuple[tuple[str, ...], MassCancel | MassStatusRequest] | SessionReject:
         """Convert one of MASS_REQUEST_TYPES to (symbol partitions, record), or to a session reject.
 
-        `whole_participant` entitles the session to act on all sessions of its participant. The home partition rejects a
-        request that cannot be routed.
+        `whole_participant` entitles the session to act on the orders of all sessions of its participant. A request with
+        an unknown symbol, or an unsupported scope, side or field, goes only to the home partition, which rejects it.
         """
         msg_type, fields = message.msg_type, message.fields
         reject = self._validate_mass_request(msg_type, fields)
@@ -399,7 +410,10 @@ class RequestConverter:
         return None
 
     def _partition_of(self, fields: Fields, otherwise: str) -> str:
-        """Return the partition that the request's OrderID names, or `otherwise` if it names no known partition."""
+        """Return the partition that the request's OrderID names.
+
+        Return `otherwise` if the request has no OrderID, or if the OrderID names no known partition.
+        """
         order_id = fields.get(Tag.ORDER_ID)
         if order_id is None:
             return otherwise
@@ -419,8 +433,9 @@ class RequestConverter:
     def _resolve_security_id(self, fields: Fields) -> None:
         """Look up the instrument of a request's SecurityID(48), and set Symbol(55). Raises InvalidTermError.
 
-        If the request also has a symbol, the SecurityID must not contradict it. If the venue has no identifier of that
-        kind to compare with, it uses the symbol and ignores the SecurityID.
+        If the request also has a symbol, the SecurityID must not contradict it. An unknown SecurityID counts as a
+        contradiction only if the symbol's instrument has an identifier of the same kind, such as an ISIN. Otherwise an
+        unknown SecurityID is ignored, and the symbol is used.
         """
         symbol = fields.setdefault(Tag.SYMBOL, _NO_SYMBOL)
         security_id, source = fields[Tag.SECURITY_ID], fields.get(Tag.SECURITY_ID_SOURCE, b"")
@@ -459,8 +474,8 @@ class RequestConverter:
             return reject
         listing = self._find_listing(fields[Tag.SYMBOL])
         partition = self._partition_of(fields, home_partition if listing is None else listing.partition)
-        # There is no record for an invalid status request. Replace its symbol with one that does not exist, so that the
-        # matcher answers that the order is unknown.
+        # No kind of record describes an invalid status request. So build a normal status request, with a symbol that
+        # does not exist. The matcher then answers that the order is unknown.
         if message.msg_type == ORDER_STATUS_REQUEST:
             return partition, structs.replace(_build_status_request(partition, message, route), symbol="[N/A]")
         return partition, _build_invalid_request(partition, message, route, error.reject_reason, error.detail)
@@ -541,8 +556,8 @@ def _build_change_request(
     is_priced, is_plain = order_type in _PRICED_TYPES_IN_REPLACE, lacks_options(fields)
     _check_supported(fields, listing, is_priced, unsupported)
     instructions = None if is_plain else parse_instructions(fields)
-    # Treat Price(44)=0 on a market-to-limit order as no price. Such an order can be entered with that value, and a
-    # replace then repeats it.
+    # Treat Price(44)=0 on a market-to-limit order as no price. A client may enter such an order with Price(44)=0, and
+    # then repeat that field in a replace.
     has_price = (
         is_priced and Tag.PRICE in fields and (order_type in _PRICED_TYPES or not ZERO.fullmatch(fields[Tag.PRICE]))
     )
@@ -567,9 +582,10 @@ def _parse_change_fields(
 
 
 def _parse_order_position(fields: Fields, partition: str) -> int | None:
-    """Return the order's position, which is part of OrderID(37).
+    """Return the order's position in its symbol partition, which is part of OrderID(37).
 
-    The result is None if the request has no OrderID, and NO_ORDER if the OrderID names no order of `partition`.
+    The result is None if the request has no OrderID. It is NO_ORDER if the OrderID is malformed or names another
+    partition.
     """
     if Tag.ORDER_ID not in fields:
         return None
@@ -620,7 +636,10 @@ def _build_invalid_request(
 
 
 def _encode_amounts(fields: Fields) -> bytes:
-    """Encode OrderQty(38), Price(44) and StopPx(99) as received. Omit any that an engine might not parse."""
+    """Encode OrderQty(38), Price(44) and StopPx(99) as received, for a reject to repeat.
+
+    Omit a value that is not a simple decimal number, because the client's FIX engine might fail to parse it.
+    """
     amounts = ((tag, fields.get(tag, b"")) for tag in (Tag.ORDER_QTY, Tag.PRICE, Tag.STOP_PX))
     return encode_fields(*((tag, value) for tag, value in amounts if _ECHOED_AMOUNT.fullmatch(value)))
 
@@ -630,7 +649,11 @@ def _get_text(fields: Fields, tag: bytes) -> str | None:
 
 
 def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsupported: bytes | None) -> None:
-    """Raise InvalidTermError for `unsupported`, or a field that conflicts with the order type or instrument."""
+    """Raise InvalidTermError if an order or replace has an unsupported field.
+
+    That is either the field that `unsupported` describes, or a Price(44) that the order type does not allow, or a
+    Currency(15) that the instrument does not allow.
+    """
     base = listing.base_currency
     if unsupported:
         explanation = unsupported

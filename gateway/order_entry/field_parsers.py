@@ -112,7 +112,7 @@ class UnitParser(dict[bytes | None, int]):
 
 
 lacks_options: Final = OPTION_TAGS.isdisjoint
-"""Return whether a message's fields include no optional attribute.
+"""Return whether a message's fields have none of OPTION_TAGS, the tags that map to OrderOptions.
 
 This is a bound method instead of a function, to save a Python call for every order.
 """
@@ -137,7 +137,7 @@ def list_default_fields(session: Session) -> list[tuple[bytes, bytes]]:
 
 
 def parse_instructions(fields: Fields) -> OrderOptions | None:
-    """Parse ExecInst and self-trade prevention; None if neither is given. Raises InvalidTermError."""
+    """Parse ExecInst and self-trade prevention. Return None if they set no option. Raises InvalidTermError."""
     return _parse_instructions(
         fields.get(Tag.EXEC_INST),
         fields.get(Tag.SELF_MATCH_PREVENTION_INSTRUCTION),
@@ -161,7 +161,10 @@ def _parse_instructions(exec_inst: bytes | None, mode: bytes | None, owner: byte
 
 
 class ValueParser:
-    """Parses MinQty, the expiry, StopPx and MaxFloor for one instrument. `lots` parses its OrderQty(38)."""
+    """Parses MinQty, the expiry, StopPx and MaxFloor for one instrument.
+
+    `lots` is the instrument's parser for OrderQty(38), which is used for MinQty too.
+    """
 
     def __init__(self, units: Units, lots: UnitParser) -> None:
         tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
@@ -200,8 +203,8 @@ class ValueParser:
         return self._stop_prices[fields[Tag.STOP_PX]]
 
     def _parse_max_floor(self, fields: Fields) -> int:
-        # MaxFloor=0 is rejected by the parser, because it asks for a fully hidden order. (StopPx=0, by contrast, is
-        # ignored on an order that is not a stop.)
+        # MaxFloor=0 asks for a fully hidden order, so it must not be ignored like StopPx=0 on an order that is not a
+        # stop. The lookup in `_max_floors` rejects it.
         max_floor, *others = {
             self._max_floors[fields[tag]] for tag in (Tag.MAX_FLOOR, Tag.DISPLAY_QTY) if tag in fields
         }

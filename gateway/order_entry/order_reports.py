@@ -66,11 +66,14 @@ class OrderReports:
         return self._recipients
 
     def is_held(self, stream: ReportStream) -> bool:
-        """Return whether a partition has finished its part of the Logon's order list, and must wait for the others."""
+        """Return whether a stream's reports must wait until the Logon's list of live orders is complete.
+
+        They wait once the stream's own symbol partition has listed its orders, while other partitions have not.
+        """
         return self._mass_requests.awaits_order_list and self._mass_requests.has_listed(stream.symbol_partition_name)
 
     def awaits_responses(self) -> bool:
-        """Return whether the Logon's order list is incomplete."""
+        """Return whether the Logon's list of live orders has been requested, and is neither complete nor timed out."""
         return self._mass_requests.awaits_order_list
 
     # --- reports
@@ -92,9 +95,10 @@ class OrderReports:
         return len(records)
 
     def _truncate_at_order_list(self, records: Records) -> Records:
-        """Drop the records that follow this partition's part of the Logon's order list, while the list is incomplete.
+        """Cut `records` off after this partition's part of the Logon's list of live orders.
 
-        They are read again once every partition has listed its orders.
+        This applies only while the list is incomplete. The dropped records are read again once every partition has
+        listed its orders, or the request for the list has timed out.
         """
         if self._mass_requests.awaits_order_list:
             for index, record in enumerate(records, 1):
@@ -112,7 +116,11 @@ class OrderReports:
     # --- mass requests
 
     async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
-        """Request the list of live orders, once the backlog is empty."""
+        """Request the Logon's list of live orders, if it is due and no backlog can be sent (`is_idle`).
+
+        If the previous list was requested too recently, only wait for the interval to pass. A later call then sends the
+        request. Return True after a request or a wait.
+        """
         if not (is_idle and self.is_order_list_due):
             return False
         if (wait_ns := self._session.next_order_list_at - instant().monotonic) > 0:
@@ -155,8 +163,8 @@ class OrderReports:
         response = self._mass_requests.on_record(stream.symbol_partition_name, record, now.monotonic)
         if response is not None:
             delivery.send_summary(stream, record.cause, response, now)
-        # Save the read cursor and the open requests in the same state record. Otherwise the next owner could count this
-        # response twice, or not at all.
+        # Save the read cursor and the open mass requests in the same state record. Otherwise the next owner could count
+        # this partition's response twice, or not at all.
         delivery.mark_consumed(stream.name, position)
         delivery.save_state(self._orders.save_mass_requests)
 

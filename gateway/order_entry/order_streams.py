@@ -67,7 +67,10 @@ class OrderStreams:
         """
         self.mass_requests = MassRequests(entry.comp_id, mass_timeout_s)
         self.connection_state: SessionConnectionState | None = None
-        """The connection's state for cancel on disconnect. None if neither this nor the previous connection uses it."""
+        """The connection's state for cancel on disconnect.
+
+        It is set only if this connection or the previous one has cancel on disconnect enabled.
+        """
         self._owned = owned
         self._saved = SavedState.decode(owned.application_state)
         self._stream = order_stream(entry.participant, entry.comp_id)
@@ -109,7 +112,10 @@ class OrderStreams:
         self._owned.must_abort = self.connection_state.is_canceled
 
     def begin_connection(self, settings: DisconnectSettings) -> SessionConnectionState | None:
-        """Start tracking a connection. Return None if neither it nor the previous one has cancel on disconnect."""
+        """Start tracking a connection for cancel on disconnect, and return its state.
+
+        Tracking is needed only if this connection or the previous one has cancel on disconnect. Otherwise return None.
+        """
         if not settings.cancels and not self._saved.cancel_on_disconnect:
             return None
         self._saved.cancel_on_disconnect = settings.cancels
@@ -118,7 +124,7 @@ class OrderStreams:
         return self.connection_state
 
     def save_mass_requests(self) -> None:
-        """Include the open mass requests in the journal's later state records."""
+        """Copy the open mass requests to `application_state`, so that the journal's next state record has them."""
         self._saved.mass_requests, self._saved.as_of = self.mass_requests.state(), self.last_received
         self._owned.application_state = self._saved.encode()
 
@@ -140,11 +146,11 @@ class OrderStreams:
         """Complete the mass requests that the previous owner published to only some of their target partitions.
 
         Each request is published to its remaining targets, ahead of any newer request. This method then waits until
-        those records are durable. The Logon may reset the sequence numbers, and a later recovery would not look for
-        requests from before that reset.
+        those records are durable, because no later recovery is sure to repeat the work. The Logon may reset the
+        sequence numbers, and a recovery does not look for requests from before a reset.
 
-        Requests after `journalled_seq_num` are also tracked as open. An earlier request is either in `mass_requests`
-        already, or has been answered.
+        `journalled_seq_num` is the last inbound MsgSeqNum that the saved `mass_requests` cover. Requests after it are
+        also tracked as open. Any other request is either in `mass_requests` already, or has been answered.
         """
         missing: set[str] = set()
         reached: dict[MassCancel | MassStatusRequest, set[str]] = {}
@@ -164,7 +170,10 @@ class OrderStreams:
             await self.writers[partition].drain()
 
     async def _read_sequenced_requests(self, partition: str, writer: ExclusivePublication) -> list[SessionRecord]:
-        """Return the requests in an order stream that follow `settled_inbound_seq_num`, searching from the end."""
+        """Return the requests in an order stream that the journal does not yet count as durable, oldest first.
+
+        These are the requests after the session's `durable_inbound`. The search goes backwards from the stream's end.
+        """
         messages: list[SessionRecord] = []
         end, count = int(writer.next), _FIRST_READ_COUNT
         while end > 0:

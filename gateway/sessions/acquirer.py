@@ -39,7 +39,10 @@ _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5
 """How long to wait for another gateway to finish releasing a session."""
 REPLAY_LOOP_PERCENT = 80
-"""The percentage of the event loop's time that all backlogs, resends and replays may use. They pause to keep to it."""
+"""The percentage of the event loop's time that backlogs, resends and replays may use together.
+
+They pause as needed to stay within it.
+"""
 log = logger()
 
 
@@ -51,15 +54,22 @@ class SessionProfile(NamedTuple):
     start_positions: Mapping[str, int] = {}
     """By user stream: where the backlog of a new session starts."""
     ack_interval_s: int = 0
-    """The longest time from sending a report to asking the client to acknowledge it. See SessionSettings."""
+    """The longest time from sending a report to asking the client to acknowledge it.
+
+    0 stands for the session's HeartBtInt(108). See SessionSettings.
+    """
     sends_ahead: bool = False
-    """Whether messages may be sent before they are journalled, because they are never resent. See MessageStore."""
+    """Whether messages may be sent before they are journalled.
+
+    This is safe only if the application's messages are never resent. See MessageStore.
+    """
 
 
 class SessionAcquirer:
     """Acquires sessions for one gateway.
 
-    `clients` is keyed by partition. `stream_names` lists the names of the user streams by their numbers.
+    `clients` is keyed by partition. `stream_names` lists the user streams that the gateway reads. A session refers to a
+    stream by its index in that list.
     """
 
     def __init__(
@@ -91,9 +101,10 @@ class SessionAcquirer:
         """Claim a session and rebuild it from its journal, for a client that uses the FIX version `begin_string`.
 
         Raises ClaimRejectedError if another gateway owns the session. With `is_wanted`, that gateway is asked to check
-        whether its client is still alive. With `preempts`, the session is taken from it instead.
+        whether its client is still alive. With `preempts`, the session is taken from that gateway instead.
 
-        `resets` are the session's latest sequence resets. A session without a journal counts them as already applied.
+        `resets` are the session's latest sequence resets. A session without a journal counts them as already applied,
+        except a reset for a data loss.
         """
         writer = await self._claim(entry, is_wanted, preempts)
         try:
@@ -122,8 +133,8 @@ class SessionAcquirer:
         except BaseException:
             writer.release()
             raise
-        # Another gateway may have taken the session during a sequencer outage. The writer's `on_lost` callback is not
-        # set yet, so check for that here.
+        # Another gateway may have taken the session during a sequencer outage. The writer's `on_lost` callback would
+        # report that, but it is not set yet. So check `writer.lost` here.
         if writer.lost:
             owned.stop()
             owned.close()
@@ -153,7 +164,10 @@ class SessionAcquirer:
         )
 
     def _resume(self, journal: SessionJournal, writer: ExclusivePublication) -> None:
-        """Record that the journal was republished in a new epoch, so its sequence numbers are still valid."""
+        """Record that the journal was republished in a new epoch.
+
+        The record tells the next owner that the journal is complete, so that its sequence numbers are still valid.
+        """
         if journal.partition_epoch < self._epoch:
             journal.partition_epoch = self._epoch
             writer.stage([journal.record_state(StateChangeReason.RESUMED)])
@@ -208,8 +222,8 @@ class SessionAcquirer:
             return state, StateChangeReason.OPENED
         state.next_out += self._limits.unsettled_seq_nums + 1
         await self._mark_poss_resend(state)
-        # For a member token's session, log the skipped MsgSeqNums only as information. No member sees that session's
-        # numbers, only the monitor.
+        # For a member token's session, log the skipped MsgSeqNums at level info, not as a warning. That session's FIX
+        # client is the monitor, so no member sees its numbers.
         report = log.warning if entities.find_token_name(entry.comp_id) is None else log.info
         report("outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out)
         return state, StateChangeReason.JUMPED
@@ -217,7 +231,7 @@ class SessionAcquirer:
     async def _reset_after_loss(
         self, entry: entities.Session, payloads: list[bytes], lost: int, end: int
     ) -> JournalState:
-        """Reset a session whose last `lost` journal records are unusable, so that its sequence numbers are unknown."""
+        """Reset a session whose sequence numbers are unknown, because its last `lost` journal records are unusable."""
         state = recover(payloads)[0] if payloads else JournalState()
         if payloads and _has_changed_owner(entry, state):
             state = JournalState(state.sequence_index, acked_position=end)
@@ -246,7 +260,9 @@ class SessionAcquirer:
     def _is_journal_complete(self, state: SessionState, is_last: bool) -> bool:
         """Return whether the journal has every sequence number that was used (architecture, sessions: owners).
 
-        It may be incomplete in two cases:
+        `state` is the journal's latest state record, and `is_last` means that no record follows it.
+
+        The journal may be incomplete in two cases:
 
         - The previous owner died, and then the sequencer. The last journal records may be lost, with nobody to
           republish them.

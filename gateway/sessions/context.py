@@ -1,4 +1,4 @@
-"""The state of a configured FIX session that a gateway keeps between connections."""
+"""What a gateway remembers about each configured FIX session, even between connections."""
 
 import asyncio
 from bisect import bisect_right
@@ -34,16 +34,16 @@ class SessionContext:
 
     - `password_hash`: the hash that the operator set last. The member may have changed the password since.
     - `intake`: the gateway's `Intake`, or None if the session's requests in flight are not limited.
-    - `level`: how many committers must hold a report's cause before the report is sent. None unless that is more than
-      the venue's `settle_level`.
+    - `level`: how many committers must hold a report's cause before the report is sent. It is None if the venue's
+      `settle_level` is enough.
     - `pending`: the new `entry` and `level`, which take effect when the client disconnects.
     - `disabled`: whether the operator has disabled the session.
     - `connection`: set from an authenticated Logon until either side closes.
     - `owned`: None unless this gateway owns the session.
     - `releasing`: the task that releases the session.
     - `classifying`: the `RejectClassifier` task of the last connection, if it was still running at the disconnect.
-    - `last_numbers`: (next_in, next_out) when this gateway last released the session. Until then, they are the numbers
-      that the journal had when the gateway started.
+    - `last_numbers`: (next_in, next_out) when this gateway last released the session. Before the first release, they
+      are the numbers that the journal had when the gateway started.
     - `last_journal_end`: the end of the journal at the time of `last_numbers`.
     - `in_flight`: the number of published requests that the partitions have not finished. It does not matter whether
       the client has read the responses. A request counts once for each of its partitions. Neither a new Logon nor a
@@ -108,7 +108,7 @@ class SessionContext:
 
     @property
     def is_client_leaving(self) -> bool:
-        """Whether the client has sent a Logout or closed its socket, but its connection still has the session."""
+        """Whether the client has sent a Logout or closed its socket, but its connection still holds this session."""
         if self.connection is None:
             return False
         return self.connection.has_input_ended or (self.owned is not None and self.owned.has_received_logout)
@@ -132,7 +132,7 @@ class SessionContext:
             self.logons_rejected_at = (*self.logons_rejected_at, now)[-_REJECTED_LOGONS:]
 
     def count_rejected_logons(self, now: MonotonicNs) -> int:
-        """Return how many Logons with valid credentials have been rejected recently."""
+        """Return how many Logons with valid credentials were rejected recently, counting at most _REJECTED_LOGONS."""
         return len(self.logons_rejected_at) - bisect_right(self.logons_rejected_at, now - _REJECTED_LOGON_NS)
 
     def on_published(

@@ -61,7 +61,10 @@ _KNOWN_ADDRESSES = 64
 """The most addresses per session that are remembered as having sent the valid password."""
 _CLAIM_RETRY_S = 0.02
 TOKEN_HASH_PREFIX = "$sha256$"
-"""The prefix of the `password_hash` of a member token's session. The token's hash follows it."""
+"""The prefix that marks a `password_hash` as the hash of a member token.
+
+Each member token has a FIX session. That session's `password_hash` is this prefix, followed by the token's hash.
+"""
 
 
 class WrongCredentialsError(Exception):
@@ -69,7 +72,7 @@ class WrongCredentialsError(Exception):
 
 
 class NotCheckedError(Exception):
-    """The password was not verified, for the given `reject_reason`."""
+    """A Logon is refused because of a limit on password checks. `reject_reason` says which limit."""
 
     def __init__(self, reject_reason: GatewayRejectReason) -> None:
         super().__init__(reject_reason.name)
@@ -127,8 +130,9 @@ class HashingPool:
     """Hashes passwords in threads, so that Logons do not starve on a busy host, and guesses do not delay orders.
 
     A member cannot be told from a guesser until the password has been hashed. So the pool has a small budget of hashes
-    at normal priority. Every hash is charged to it, and the charge is refunded if the password is valid. Once the
-    budget is used up, hashes run in separate low-priority threads (decision 255).
+    at normal priority, and each address may use only a part of it. Every such hash is charged to the budget, and the
+    charge is refunded if the password is valid. Hashes beyond the budget run in separate low-priority threads (decision
+    255). The budget is renewed every FAILED_LOGONS_S.
     """
 
     def __init__(self) -> None:
@@ -180,9 +184,12 @@ class Authenticator:
     time, so an attack on one session does not delay the others. Within a session, addresses take turns, so the member
     does not queue behind all the guesses from another address.
 
-    An address is normally blocked after `max_failures` wrong passwords. An address that has sent the valid password
-    before is treated differently. Its passwords are compared with a cached digest, without argon2. After `max_failures`
-    it is only slowed down, so that an attacker at the member's own address cannot lock out the member.
+    Wrong passwords are counted by address and session, in periods of FAILED_LOGONS_S. After `max_failures` of them, the
+    address is blocked from that session for the rest of the period.
+
+    An address that has sent the valid password before is never blocked, so that an attacker at the member's own address
+    cannot lock out the member. Its passwords are compared with a cached digest, without argon2. After `max_failures`,
+    its checks of short passwords are slowed down.
     """
 
     def __init__(self, max_pending: int, max_failures: int) -> None:
@@ -280,7 +287,7 @@ def verify_password(password_hash: str, password: bytes) -> bool:
 
 
 def _fingerprint(entry: Session, password_hash: str) -> str:
-    """Return an opaque fingerprint of the session's participant and the hash that the operator set."""
+    """Return an opaque fingerprint that covers both the session's participant and the operator's password hash."""
     return sha256(f"{entry.participant} {password_hash}".encode()).hexdigest()[:16]
 
 
@@ -296,9 +303,10 @@ class Passwords:
         """A cache of each session's password stream: its (epoch, end) when it was last read, and its last record."""
 
     async def find_hash(self, entry: Session, operator_hash: str) -> str:
-        """Return the session's current password hash: the member's own if it has set one, or else the operator's.
+        """Return the session's current password hash: the member's own if it has set one, otherwise `operator_hash`.
 
-        If the sequencer is down, this retries until it is back.
+        The member's hash is ignored if the operator has since changed the session's password or participant. If the
+        sequencer is down, this retries until it is back.
         """
         changed = await self._last(entry.comp_id)
         if changed is None or changed.replaces != _fingerprint(entry, operator_hash):

@@ -13,11 +13,11 @@ class ConnectionEnd(Enum):
     """How a connection ended."""
 
     LOST = "lost"
-    """The socket failed, the peer timed out, or the gateway dropped it, for example for reading too slowly."""
+    """The socket failed, the client timed out, or the gateway dropped the client, such as one that reads too slowly."""
     LOGOUT = "logout"
     """The member sent a Logout."""
     RESET = "reset"
-    """A sequence reset, scheduled or commanded by the operator."""
+    """The venue logged the client out for a sequence reset, for example on schedule or at the operator's command."""
     STOP = "stop"
     """A planned shutdown of the venue or the gateway."""
 
@@ -25,8 +25,8 @@ class ConnectionEnd(Enum):
 class SessionHandler:
     """An application's side of one acquired session. As in asyncio.Protocol, each callback does nothing by default.
 
-    The callbacks are listed in the order of their first call. If a session is acquired only to reject a Logon or to
-    apply a reset, only `on_logout` and `wait_until_durable` are called. Output from `on_logon`, `on_messages` and
+    The callbacks are listed roughly in the order of their first call. If a session is acquired only to reject a Logon
+    or to apply a reset, only `on_logout` and `wait_until_durable` are called. Output from `on_logon`, `on_messages` and
     `on_time` is flushed automatically.
     """
 

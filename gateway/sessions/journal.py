@@ -42,7 +42,7 @@ Merging saves memory.
 Resets = Mapping[str, int]
 """The latest sequence reset of a session from each source, as a number that increases with each reset.
 
-- For an operator command, the key is the command's symbol partition, and the value is its stream position.
+- For an operator command, the key is its symbol partition, and the value is the command's stream position.
 - For the reset schedule, the key is `SCHEDULE`, and the value is the number from `ScheduledResets`.
 - For a data loss, the key is `LOSS`, and the value is the `next_id` of the latest RecordsLost.
 """
@@ -115,7 +115,7 @@ class Receipts(NamedTuple):
 class JournalState:
     """A session's journalled state in mutable form: its sequence numbers, read positions and resets.
 
-    The record SessionState has the same fields, and documents them.
+    See the record SessionState for the meaning of the fields.
     """
 
     sequence_index: int = 0
@@ -236,9 +236,10 @@ class JournalState:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether the session has received no message, and has sent none that could be resent.
+        """Whether the current sequence has no inbound message, and no outbound message that could be resent.
 
-        A session is still fresh after it has sent the Logout that rejects a Logon.
+        A sequence reset by the venue therefore makes a session fresh again. A session is also still fresh after it has
+        sent the Logout that rejects a Logon.
         """
         return not self.last_application and not self.settled_inbound_seq_num
 
@@ -265,7 +266,7 @@ class JournalState:
 def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool]:
     """Replay journal records, the first of which is a SessionState.
 
-    Return the resulting state, the last SessionState record, and whether no other record follows that SessionState.
+    Return the resulting state, the last SessionState record, and whether that record is the last of `payloads`.
     """
     state, last_state, last = JournalState(), None, False
     for record in map(decode_journal_record, payloads):
@@ -294,8 +295,8 @@ def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
 class UnackedRecords:
     """The journal records whose messages the member has not acknowledged, oldest first.
 
-    For each record, this stores its last MsgSeqNum, and the positions in the journal and in the user streams after it.
-    An acknowledged MsgSeqNum can thus be converted to positions.
+    For each record, this stores its last MsgSeqNum, the journal position after the record, and the user stream
+    positions after its reports. An acknowledged MsgSeqNum can thus be converted to positions.
 
     A busy session adds many records between two acknowledgements. They are kept in arrays, because an object per record
     would take ten times the memory.
@@ -334,7 +335,7 @@ class UnackedRecords:
             del seq_nums[:superseded], ends[:superseded]
 
     def has_stream(self, stream: str) -> bool:
-        """Return whether any of the records advances a user stream."""
+        """Return whether any of the records may have reports from this user stream."""
         return stream in self._ends and len(self._ends[stream][0]) > 0
 
     def merge_newest(self) -> None:
@@ -379,7 +380,7 @@ class SessionJournal:
         return all(number < self.state.applied_resets.get(cause, 0) for cause, number in required)
 
     def announce_resets(self, resets: Resets) -> bytes:
-        """Return the record to write before the member is notified of `resets`."""
+        """Mark `resets` as announced, and return the state record. Write it before the member is told of them."""
         self.state.announced_resets = dict(resets)
         return self.record_state(StateChangeReason.UPDATED)
 
@@ -426,8 +427,8 @@ class SessionJournal:
                 continue
             else:
                 run, run_bytes = AdministrativeRun(1), 0
-            # Start a new record if the sending time differs or the record would be too large. Thousands of orders may
-            # be rejected or canceled with the same sending time.
+            # Start a new record if the sending time differs or the record would be too large. The size check is needed
+            # because thousands of orders may be rejected or canceled with the same sending time.
             if runs and (sent.sending_time != sending_time or size + run_bytes > _MAX_RUNS_BYTES):
                 self._record_runs(payloads, sending_time, runs)
                 runs, size = [], 0
@@ -438,7 +439,10 @@ class SessionJournal:
         return payloads
 
     def _record_runs(self, payloads: list[bytes], sending_time: UtcNs, runs: list[Run]) -> None:
-        """Append the record of `runs`, if there are any, preceded by the state if that is due."""
+        """Append a MessagesSent record for `runs` to `payloads`. Do nothing if `runs` is empty.
+
+        If a periodic state record is due, it is appended first.
+        """
         if not runs:
             return
         state, unacked_seq_nums = self.state, self._unacked.seq_nums
@@ -460,7 +464,7 @@ class SessionJournal:
         self._unacked.append(state.next_out - 1, self.position, ends)
 
     def has_unacked_reports(self, stream: str) -> bool:
-        """Return whether the member may have yet to acknowledge a report from a user stream."""
+        """Return whether any report that was sent from this user stream may still be unacknowledged."""
         return self._unacked.has_stream(stream)
 
     def acknowledge(self, number: int) -> None:
@@ -489,7 +493,10 @@ class SessionJournal:
         return self.record_state(StateChangeReason.RESET)
 
     def requeue_unacked(self) -> bytes:
-        """Requeue unacknowledged messages under new sequence numbers, because the member may have skipped one."""
+        """Requeue the unacknowledged messages without a reset, and return the state record.
+
+        Use this if the member may have skipped a message. The messages are sent again under new sequence numbers.
+        """
         self.state.requeue_unacked(self.position)
         self._unacked = UnackedRecords()
         self._unacked.append(self.state.next_out - 1, self.position, self.state.read.to_dict())

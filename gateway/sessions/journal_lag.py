@@ -9,7 +9,7 @@ Two quantities grow while the journal is behind, and each has a limit:
   failover skips only that many. Above half of the limit, reports pause, as they can wait in the log. Above four fifths,
   the input pauses too, as each reply uses a number. The last fifth is reserved for work in progress and for heartbeats.
 
-A pause ends at a lower threshold than it starts at, so that the next message does not start it again. The waiting
+The input resumes at a lower threshold than it pauses at, so that the next message does not pause it again. The waiting
 output must fall below `find_resume_bytes`. The count of sequence numbers must fall to `find_max_lag`.
 """
 

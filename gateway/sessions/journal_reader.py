@@ -34,7 +34,11 @@ _ALL_REMAINING = 2**63
 
 @dataclass(frozen=True, slots=True)
 class MissingRun:
-    """`count` sequence numbers whose journal records are removed or lost."""
+    """A run of sequence numbers whose journal records are removed or lost.
+
+    `count` is its length. If the length is unknown, `read_runs_from` gives _ALL_REMAINING. `read_runs_between` always
+    gives 0.
+    """
 
     count: int
 
@@ -70,6 +74,8 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
     The result starts at the journal's last readable SessionState. It continues up to `end`, or up to the first record
     that is missing from the log. That record and all later ones are unusable. Records are missing only if the operator
     has accepted damage to the log.
+
+    If no SessionState is readable, the list is empty and all `end` records count as unusable.
     """
     # Try the last record alone first. The journal of a released session ends with a SessionState, so that is usually
     # enough.
@@ -92,7 +98,10 @@ async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes
 
 
 async def read_state(client: StreamClient, session: Session, end: int) -> JournalState:
-    """Return the state that a session's journal has at stream position `end`, or that of a new session."""
+    """Return the state that a session's journal has at stream position `end`.
+
+    Return the state of a new session if the journal has no readable state, or if the CompID has since been reassigned.
+    """
     payloads, _ = await tail(client, session.comp_id, end)
     if payloads:
         journal, stored, _ = recover(payloads)
@@ -111,7 +120,10 @@ async def read_numbers(client: StreamClient, session: Session, end: int) -> tupl
 async def read_runs_from(
     client: StreamClient, session: str, end: int, sequence_index: int, number: int
 ) -> AsyncGenerator[SentRun, None]:
-    """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`."""
+    """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`.
+
+    A MissingRun stands in for the messages whose journal records are removed or lost.
+    """
     position = await _find_state_before(client, session, end, sequence_index, number)
     state: SessionState | None = None
     is_removed = False
@@ -181,7 +193,7 @@ async def _read_one(client: StreamClient, partition: str, stream: str, position:
 
 
 async def find_first_retained(read: Callable[[int], Awaitable[object]], removed: int, end: int) -> int:
-    """Return the first position after `removed` whose record still exists, or `end` if there is none before it.
+    """Return the first position after `removed` whose record still exists, or `end` if none exists below `end`.
 
     `read` reads the record at a position, and raises HistoryRemovedError if the record was removed or lost.
     """

@@ -16,7 +16,10 @@ from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
 
 _RECORD_MESSAGES = 500
-"""The most messages that a market data session sends before it journals them in one batch."""
+"""The number of sent messages at which a market data session journals them, in one batch.
+
+If half of `max_ahead` is less, that number applies instead.
+"""
 
 
 class MessageStore:
@@ -25,8 +28,8 @@ class MessageStore:
     `journal_lag.py` decides what pauses if `held_bytes` grows. `stream_names` maps the stream numbers in
     `Session.send_applications` to user stream names.
 
-    If `max_ahead` is above 0, the session sends ahead: its output is not held while at most `max_ahead` sequence
-    numbers wait to become durable. It is 0 for a session that sends reports.
+    If `max_ahead` is above 0, the session sends ahead: its output is held only if more than `max_ahead` sequence
+    numbers wait to become durable. `max_ahead` is 0 for a session that sends reports.
     """
 
     def __init__(
@@ -73,7 +76,10 @@ class MessageStore:
     # --- outbound messages
 
     def store_output(self) -> bool:
-        """Journal the session's new output, and hold it for `pop_sendable`. Return whether any output is sendable."""
+        """Journal the session's new output, and hold it for `pop_sendable`. Return whether any output is sendable.
+
+        If the session may send ahead, the output is journalled only when a batch is due, and does not wait for that.
+        """
         data, held = self._fix.data_to_send(), self._held
         if self.max_ahead and self.count_not_durable() <= self.max_ahead:
             awaited_end = 0
@@ -96,8 +102,8 @@ class MessageStore:
         has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
         if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:
             return True
-        # Output stops once `max_ahead` MsgSeqNums are not durable. So journal at half that number at the latest, which
-        # gives the record time to become durable first.
+        # Output is held once more than `max_ahead` MsgSeqNums wait to become durable. So journal at half that number at
+        # the latest. The record then has time to become durable before the limit is reached.
         return len(self._progress.sent) >= min(_RECORD_MESSAGES, self.max_ahead // 2)
 
     def pop_sendable(self) -> bytes:
@@ -113,9 +119,9 @@ class MessageStore:
         return data
 
     async def wait_for_release(self) -> None:
-        """Wait until some of the held output is released, if there is any.
+        """Wait until some of the held output is released. Return at once if none is held.
 
-        Do not loop until `held_bytes` is 0. A busy session may always have some output held.
+        Do not call this in a loop until `held_bytes` is 0. A busy session may always have some output held.
         """
         if self._held:
             self._released = self._released or asyncio.Event()

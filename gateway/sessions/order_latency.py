@@ -18,8 +18,8 @@ class LatencyTracker:
     This works because a symbol partition answers a session's requests in order. The exception is an order that waits
     for credit. If an order of a later read is answered first, the waiting order is not timed.
 
-    Only the last `max_reads` reads are kept for each partition. Pass the limit `in_flight_orders` for it, because no
-    more reads than that can be unanswered.
+    Only the last `max_reads` reads are kept for each partition. Set `max_reads` to the limit `in_flight_orders`,
+    which bounds the number of unanswered reads.
     """
 
     def __init__(self, histogram: Histogram, max_reads: int) -> None:
@@ -38,7 +38,7 @@ class LatencyTracker:
         reads.append((first, received))
 
     def skip_unreported(self) -> None:
-        """Stop timing the orders that have no report yet. A slow client is delaying their reports, not the venue."""
+        """Stop timing the orders that have no report yet. Their delay is due to a slow client, and not to the venue."""
         self._reads.clear()
 
     def on_reported(self, partition: str, orders: Sequence[MessageKey], journal_position: int) -> None:

@@ -1,6 +1,6 @@
 """Drives an acquired FIX session: input from the connection to the application, output through the message store.
 
-The sans-I/O session makes all protocol decisions, and only queues its output. Its caller then calls `flush`,
+The sans-I/O FIX session makes all protocol decisions, and only queues its output. Its caller then calls `flush`,
 which takes the same steps after every event:
 
 1. It journals the output. Any gateway must be able to resend what a client has seen, so the bytes wait in the store.
@@ -15,9 +15,9 @@ A session always ends in the same way: its connection starts to close, and the r
 - Otherwise, a Logout from the client makes it LOGOUT.
 - In all other cases it is LOST. RESET also becomes LOST if the reset has dropped some of the client's input.
 
-When the FIX session asks to disconnect, or the client stops sending, the connection stays open until step 4 has sent
-all output. That also delays cancel on disconnect. If the journal has stalled, `OrderEntryApplication.check_stalls`
-therefore aborts the connection.
+When the FIX session asks to disconnect, or the client closes its side of the socket, the connection stays open until
+step 4 has sent all output. That also delays cancel on disconnect. A stalled journal would delay it indefinitely, so
+`OrderEntryApplication.check_stalls` then aborts the connection.
 """
 
 import asyncio
@@ -66,9 +66,9 @@ _JOURNAL_WINDOW_BYTES = 512 * 1024
 This lets a replay send several batches ahead. Otherwise it would wait for a round trip to the sequencer after each one.
 """
 UNREAD_OUTPUT_S = 30
-"""How long a client may leave all its waiting output unread before it is disconnected.
+"""The minimum timeout after which a client that reads none of its waiting output is disconnected.
 
-The timeout is the longer of this and _UNREAD_HEARTBEATS heartbeat intervals.
+The actual timeout is the longer of this and _UNREAD_HEARTBEATS heartbeat intervals. See also LONGEST_QUEUE_S.
 """
 _UNREAD_HEARTBEATS = 3
 LONGEST_QUEUE_S = 180
@@ -136,16 +136,17 @@ class OwnedSession:
         self._writing_at = MonotonicNs(0)
         """When the client was last known to be writing requests."""
         self._timed_early_request_at: DeadlineNs = 0
-        """A copy of `acks.early_request_at`, taken when the timer was last set.
+        """The value that `acks.early_request_at` had when the timer was last set.
 
-        That is the deadline for asking the client to acknowledge its reports. If it differs from this copy, `flush`
-        sets the timer again.
+        `early_request_at` is the deadline for asking the client to acknowledge its reports. If it has changed since
+        then, `flush` sets the timer again.
         """
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._changes_not_durable = 0
-        """The number of journalled resets, reset announcements and requeues that are not durable yet.
+        """The number of journalled changes that must become durable before any more output is sent.
 
-        No output is sent while it is above 0.
+        These changes are a reset in mid-session, the announcement of a reset, and the setting of
+        `is_delivery_in_doubt`.
         """
         self._end: ConnectionEnd | None = None
         self._pending_close_reason: str | None = None
@@ -162,9 +163,10 @@ class OwnedSession:
         self.store.writer.on_wanted = self.probe
 
     async def accept_logon(self, now: Instant) -> list[Event]:
-        """Journal the reply to a Logon, and return the events for `start` once it is durable.
+        """Journal the reply to a Logon, wait until it is durable, and return the events for `start`.
 
-        The reply must be durable before it is sent, because another gateway may answer the next Logon.
+        The reply must be durable before it is sent. Another gateway may answer the next Logon, and must know which
+        sequence numbers have been used.
         """
         events = self.fix.accept_logon(now)
         self.journal.state.wire_format = wire_format_of(self.fix)
@@ -214,9 +216,9 @@ class OwnedSession:
         self.connection.handler = self
         self.store.writer.on_appended = self._write_journalled
         self._handle_events(logon_events, now)
-        # Process the messages that arrived behind the Logon. They had to wait until now, because the FIX session
-        # advances its inbound MsgSeqNum as soon as it parses a message. The journal could then have saved that number
-        # before the requests were published, and a failover would have lost them.
+        # Process the messages that arrived behind the Logon. They must not be parsed earlier, because the FIX session
+        # advances its inbound MsgSeqNum as soon as it parses a message. If the journal saved that number before the
+        # requests were published, a failover would lose them.
         self.on_data(b"", now)
 
     # --- ending
@@ -240,9 +242,10 @@ class OwnedSession:
         return True
 
     def queue_logout(self, reason: Reason, now: Instant, end: ConnectionEnd | None = None) -> None:
-        """Queue a Logout for the next `flush`. If `end` is None, a `ConnectionEnd` that was set earlier is kept.
+        """Queue a Logout for the next `flush`.
 
-        Use this instead of `log_out` in the middle of a batch or a replay.
+        `end` says why the connection ends. If it is None, any earlier value is kept. Use this method instead of
+        `log_out` in the middle of a batch or a replay.
         """
         self._end = end or self._end
         would_repeat = self._end is ConnectionEnd.RESET and self.fix.has_unacked_messages
@@ -280,7 +283,7 @@ class OwnedSession:
 
     @property
     def application_state(self) -> bytes:
-        """The application's own state, which is part of every state record. `request_state` has one written."""
+        """The application's own state, which is part of every state record. Call `request_state` to journal it."""
         return self.journal.state.application_state
 
     @application_state.setter
@@ -330,7 +333,7 @@ class OwnedSession:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether the session has received nothing, and has nothing to resend."""
+        """Whether the session has received nothing since its last sequence reset, and has nothing to resend."""
         return self.journal.state.is_fresh
 
     @property
@@ -398,7 +401,8 @@ class OwnedSession:
     def _journal_ack(self, now: Instant) -> None:
         """Journal the client's acknowledgement at once if it covers reports.
 
-        The next owner needs it to decide what to requeue, and UnreadMeter to tell which reports are unread.
+        The next owner needs the acknowledgement to decide what to requeue. UnreadMeter needs it to tell which reports
+        are unread.
         """
         # Each acknowledgement can cost a journal record, so charge the allowance if it comes within a second of the
         # previous one. With LastMsgSeqNumProcessed(369), a client can acknowledge in every message.
@@ -429,8 +433,8 @@ class OwnedSession:
         """Extend the Logout timeout for a client that is still reading, and disconnect one that has stopped reading."""
         fix, connection = self.fix, self.connection
         if not fix.established:
-            # Extend the timeout only if the client asked for the Logout, or it is for a sequence reset. Any other
-            # Logout is meant to stop the client, which must not be able to delay that by reading slowly.
+            # Extend the timeout only for a Logout that the client asked for, or one that precedes a sequence reset. Any
+            # other Logout is meant to stop the client, which must not be able to delay that by reading slowly.
             is_orderly = self._end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
             if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
@@ -462,7 +466,7 @@ class OwnedSession:
 
     @property
     def is_input_delayed(self) -> bool:
-        """Whether input waits for a MsgSeqNum gap to be filled, or in the connection's `held_input`."""
+        """Whether any input is waiting, either behind a MsgSeqNum gap or in the connection's `held_input`."""
         return self.fix.has_inbound_gap or self.connection.held_input.since is not None
 
     def _handle_events(self, events: list[Event], now: Instant) -> None:
@@ -521,7 +525,7 @@ class OwnedSession:
                     self.requeue_unacked()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
-                self.connection.charge(REJECT_COST)  # charged so that a client cannot flood the log
+                self.connection.charge(REJECT_COST)  # so that a client cannot flood the process log
                 self._count(ClientEvent.SEQUENCE_RESET)
                 log.warning(
                     "expected inbound MsgSeqNum changed", session=name, previous=event.previous, expected=event.expected
@@ -635,8 +639,8 @@ class OwnedSession:
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
-        # Send nothing while a reset or a requeue is not durable, or after another gateway has taken the journal. In the
-        # second case the writer discards new records, so output would look journalled although it is not.
+        # Send nothing while a change such as a reset is not durable, or after another gateway has taken the journal. In
+        # the second case the writer discards new records, so output would look journalled although it is not.
         if self._changes_not_durable or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
@@ -653,7 +657,7 @@ class OwnedSession:
     def room_bytes(self) -> int:
         """How many more bytes of output the session can take now.
 
-        It is 0 if the client reads too slowly, the journal lags or a resend is in progress.
+        It is 0 if the client is not logged on or reads too slowly, if the journal lags, or if a resend is in progress.
         """
         fix = self.fix
         if not fix.established or fix.resending or not self.connection.writable.is_set() or self._is_journal_lagging():
@@ -721,7 +725,10 @@ class OwnedSession:
 
 
 def _log_reject(session: str, rejected: MessageRejected) -> None:
-    """Log a Reject(3) with the offending tag and its value. Without RefTagID(371), the reason implies the tag."""
+    """Log a Reject(3) with the offending tag and its value.
+
+    If the Reject has no RefTagID(371), the tag is inferred from the reject reason.
+    """
     fields = rejected.fields
     is_sender_valid = fields.get(Tag.SENDER_COMP_ID) == session.encode()
     implied_tags = {

@@ -1,7 +1,7 @@
-"""Decides whether a client's Reject(3) or BusinessMessageReject(j) means that its application has missed a report.
+"""Decides whether a client's Reject(3) or BusinessMessageReject(j) means that the client has missed a report.
 
-For most messages, RefMsgType(372) gives the answer. News(B) is the exception. Some News affects a member's books, such
-as a settlement or the end of a subscription, and so counts as a report. Other News does not.
+For most messages, RefMsgType(372) gives the answer. News(B) is the exception. A News that affects a member's books
+counts as a report. Examples are the News of a settlement, or of the end of a subscription. Other News does not count.
 
 To tell them apart, the gateway looks up RefSeqNum(45) in the journal, which also works after a reconnect or a failover.
 A News counts as a report if a resend would repeat it, unless it is an announcement by the operator.
@@ -70,7 +70,10 @@ class RejectClassifier:
         self._heartbeats.append(_MessageId(self._fix.sequence_index, self._fix.next_out - 1))
 
     def classify(self, reject: Fields, count_report: Callable[[], None]) -> None:
-        """Call `count_report` if the rejected message was a report. For a News, the call follows a journal lookup."""
+        """Call `count_report` if the rejected message was a report, or if its type cannot be determined.
+
+        A News usually needs a journal lookup, so the call then comes later, from `task`.
+        """
         message = _MessageId(self._fix.sequence_index, parse_seq_num(reject, Tag.REF_SEQ_NUM))
         msg_type = reject.get(Tag.REF_MSG_TYPE)  # optional in a Reject(3)
         if msg_type in _REPORT_TYPES:

@@ -1,7 +1,7 @@
 """Sends resends and the report backlog to a session that is not live.
 
-Each connection has at most one replay task, which is cancelled when it closes. Records are read in batches at the speed
-of the socket, so a large replay uses bounded memory and does not block other sessions.
+Each connection has at most one replay task. The task is cancelled when the connection closes. Records are read in
+batches at the speed of the socket, so a large replay uses bounded memory and does not block other sessions.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -55,8 +55,8 @@ class ReportSource(Protocol):
     def has_requeued(self) -> bool:
         """Return whether any requeued reports are still unsent.
 
-        The reports must be sent before the requeued stored messages. A stored message, such as a mass cancel report,
-        may summarize them.
+        They must go out before the other requeued messages, whose bodies are stored in the journal. Such a message, for
+        example a mass cancel report, may summarize the reports.
         """
 
     async def send_backlog(self) -> bool:
@@ -69,7 +69,7 @@ class ReportSource(Protocol):
         """Stop live delivery and save the read positions."""
 
     async def render_resend(self, run: ReportRun, position: int, dialect: str) -> Message | None:
-        """Render a report as it was first sent, without PossResend(97). Return None if its record was removed."""
+        """Render a report as it was first sent, but omit any PossResend(97). Return None if its record was removed."""
 
 
 class _ReplayedSession(Protocol):
@@ -140,7 +140,10 @@ class Replayer:
         self._pacer = pacer
 
     async def run(self) -> None:
-        """Send requested resends, then the backlog, and then switch to live delivery."""
+        """Send any requested resends, requeued messages and backlog, and then switch to live delivery.
+
+        If the log cannot be read, log the client out instead.
+        """
         try:
             await self._pacer.meter(self._catch_up())
         except LogError as error:

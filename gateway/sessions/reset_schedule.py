@@ -37,8 +37,9 @@ class ResetSchedule(NamedTuple):
         When daylight saving time skips the scheduled time, the reset is later by the size of the jump: 02:30 becomes
         03:30. When the scheduled time occurs twice, the first occurrence counts (PEP 495).
         """
-        # List the scheduled times within eight days of today. A weekly schedule needs seven. The eighth is for time
-        # zones that set their clocks back across midnight, so that a past reset can have tomorrow's date.
+        # List the scheduled times within eight days of today. A weekly schedule normally needs only seven. But some
+        # time zones set their clocks back across midnight. The last reset can then have tomorrow's date, and the next
+        # one is eight days ahead.
         today = datetime.fromtimestamp(now, self.zone).date()
         days = (today + timedelta(distance) for distance in range(-_A_WEEK - 1, _A_WEEK + 2))
         chosen = (day for day in days if self.weekday in (None, day.weekday()))
@@ -57,10 +58,10 @@ def load_zone(name: str) -> ZoneInfo:
 
 
 class ScheduledResets:
-    """Tracks scheduled resets across changes of the schedule and of venue time.
+    """Tracks scheduled resets, even when the schedule changes or venue time is set back.
 
     Each reset has a number, and a session applies a reset only if its number is higher than the last one applied. The
-    number is the reset's time in seconds, plus the total by which venue time had been set back until then.
+    number is the reset's time in seconds, plus all the seconds by which venue time was set back before that reset.
 
     The time alone would not do. If a clock that was a year ahead caused a reset, sessions would ignore all resets for a
     year after the clock was repaired.

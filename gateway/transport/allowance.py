@@ -7,7 +7,10 @@ The only way to limit those costs is to read more slowly.
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 
 REJECT_COST = 10
-"""The charge, in messages, for a reject by the gateway or a THROTTLED reject."""
+"""The charge, in messages, for a reject by the gateway, or for a THROTTLED reject.
+
+Other input that causes similar work is charged the same, such as a reject by the client or a sequence reset.
+"""
 
 BULK_COST = 100
 """The charge, in messages, for expensive work: a Logon, a mass request, or a request for a resend or a replay."""
@@ -52,7 +55,7 @@ class Allowance:
 
     def charge(self, messages: int, now: MonotonicNs) -> None:
         """Use up the allowance for a number of messages."""
-        # Use comparisons instead of min() and max(). They are several times faster, and this runs for every read.
+        # Comparisons are several times faster than min() and max(), and this runs for every read.
         debt_ns = self._empty_at - now if self._empty_at > now else 0
         debt_ns += messages * self._period_ns // self._messages
         self._empty_at = now + (debt_ns if debt_ns < self._max_debt_ns else self._max_debt_ns)

@@ -1,7 +1,7 @@
 """Chooses the connection that a full FIX or HTTP port closes, so that one address cannot keep the others out.
 
-The port closes the oldest connection of the address that has the most. If it refused the new connection instead, idle
-sockets could lock out a member or a health probe at the same address.
+The port finds the address with the most evictable connections, and closes the oldest of them. If it refused the new
+connection instead, idle sockets could lock out a member or a health probe that shares their address.
 """
 
 import errno

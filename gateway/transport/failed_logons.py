@@ -6,7 +6,10 @@ from exchange.runtime.times import MonotonicSeconds
 from gateway.transport.eviction import site_of
 
 FAILED_LOGONS_S = 60
-"""The period, in seconds, over which wrong passwords count towards the limit `failed_logons`."""
+"""The interval, in seconds, at which all counts of wrong passwords start again from zero.
+
+The limit `failed_logons` applies within each interval.
+"""
 
 
 class FailedLogons:

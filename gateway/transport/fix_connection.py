@@ -10,8 +10,8 @@ closes its side first:
 - FINISHING_INPUT processes the input that is still held, because the peer's last messages may be cancels.
 - FINISHING_OUTPUT sends the replies that still wait for the journal, because the peer may still be reading.
 
-A phase with nothing to finish is skipped. Each lasts at most LINGER_S, because cancel on disconnect starts only in
-CLOSING.
+A FINISHING phase is skipped if it has nothing to do. Each of the two lasts at most LINGER_S, so that a peer cannot
+postpone cancel on disconnect, which starts only in CLOSING.
 
 Authentication is tracked separately from the phase, because it still matters in CLOSING. A peer that has not logged on
 is charged for every read, even if the data is discarded.
@@ -54,7 +54,10 @@ LINGER_S = 2.0
 It also limits the time for processing held input after the peer has closed the connection.
 """
 SEND_WINDOW_BYTES = 65_536
-"""The amount of unsent output at which a connection stops being writable. It is writable again at a quarter of this."""
+"""The bytes of unsent output at which a connection stops being writable, unless `outbound_bytes` is lower.
+
+The connection is writable again once the unsent output has fallen to a quarter of that limit.
+"""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _ANONYMOUS_READ_COST = 400
@@ -82,7 +85,10 @@ class ConnectionPhase(IntEnum):
 
 
 class ConnectionHandler(Protocol):
-    """Receives a connection's events: first the logon handler, then the session."""
+    """Receives a connection's events.
+
+    A connection starts with a logon handler. Once the Logon is accepted, the session becomes the handler.
+    """
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """Process received bytes."""
@@ -94,7 +100,10 @@ class ConnectionHandler(Protocol):
         """Handle a write buffer that has reached SEND_WINDOW_BYTES or has drained again."""
 
     def on_eof(self) -> bool:
-        """Handle the end of input. Return True to send more output first, and then call `FixConnection.close`."""
+        """Handle the end of input, and return whether the handler still has output to send.
+
+        If it has, the handler must call `FixConnection.close` after sending that output.
+        """
 
 
 class ConnectionOwner(Protocol):
@@ -119,9 +128,10 @@ class _OutputProgress:
         self._taken_at = MonotonicNs(0)
 
     def observe(self, unsent: int, now: MonotonicNs) -> MonotonicNs:
-        """Note that `unsent` bytes are waiting, and return the last time at which the output was not stuck.
+        """Note that `unsent` bytes are waiting, and return the last time at which the output was flowing.
 
-        The output is stuck if bytes were waiting at the previous call too, and the peer has taken none since.
+        The output is flowing if the peer has taken bytes since the previous call. It also counts as flowing if nothing
+        is waiting now, or if nothing was waiting at the previous call.
         """
         taken = self.written - unsent
         if not unsent or not self.unsent or taken > self._taken:
@@ -138,7 +148,7 @@ class FixConnection(asyncio.Protocol):
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
         self.tls_socket: MeteredSocket | None = None
-        """Set on a TLS port, where a connection is admitted before it has a transport."""
+        """The TLS layer, or None on a plain port. It is set when the connection is admitted, before `transport` is."""
         self.address = ""
         self.peer = ""
         """The address with its port."""
@@ -179,9 +189,10 @@ class FixConnection(asyncio.Protocol):
     def bind(
         self, session_name: str, participant: str, allowance: Allowance, intake: Intake | None, on_closing: _Callback
     ) -> None:
-        """Mark the connection as authenticated. `on_closing` is called once, when it starts to close.
+        """Mark the connection as authenticated.
 
-        Pass `intake` if its input can cause requests to a symbol partition.
+        `on_closing` is called once, when the connection starts to close. `intake` is None if the connection's input
+        cannot cause requests to a symbol partition.
         """
         self._session_name, self._allowance, self._on_closing = session_name, allowance, on_closing
         if intake is not None:
@@ -278,7 +289,10 @@ class FixConnection(asyncio.Protocol):
             self.transport.close()
 
     def _report_eof(self) -> None:
-        """Tell the handler that the input has ended. Enter FINISHING_OUTPUT if it still has output, or else CLOSING."""
+        """Tell the handler that the input has ended.
+
+        If the handler still has output to send, enter FINISHING_OUTPUT. Otherwise enter CLOSING.
+        """
         # A closing transport stays open until its output is sent, which never happens if the peer does not read. Start
         # the linger timer, which aborts the transport in that case.
         self._start_linger_timer()
@@ -304,7 +318,11 @@ class FixConnection(asyncio.Protocol):
         self._owner.disconnected(self)
 
     def close(self, reason: str) -> None:
-        """Half-close the socket and discard further input, so that the final messages reach the peer."""
+        """Close the connection in a way that lets the final messages reach the peer.
+
+        The socket is half-closed if its transport allows that, and further input is discarded. The connection is
+        aborted if it is still open after LINGER_S.
+        """
         if self._phase is ConnectionPhase.CLOSING:
             return
         transport = self.transport
@@ -389,9 +407,10 @@ class FixConnection(asyncio.Protocol):
         result is `now`, because the peer is not to blame for the silence.
 
         Input is not always proof of life, though: a socket can keep delivering the queued data of a peer that has died.
-        So if the peer stopped reading our output at an earlier time, that time is returned instead. The exception is a
-        peer whose host still answers TCP packets. Its engine may be one that reads nothing until it has written its
-        whole queue.
+        So if the peer stopped reading our output at an earlier time, that time is returned instead.
+
+        Unread output is ignored if the peer's host still answers TCP packets. Such a peer may well be alive, because
+        some FIX engines write their whole queue before they read anything.
         """
         if self.transport is None:
             return self.arrived_at
@@ -405,12 +424,15 @@ class FixConnection(asyncio.Protocol):
     def is_blocking_peer(self) -> bool:
         """Whether the gateway may be blocking the peer's writes, because it has stopped reading the socket.
 
-        A pause does not count if the peer has caused it by not reading its own output.
+        This is False if the peer has caused the pause itself, by not reading what the gateway sends.
         """
         return self.is_socket_paused and not self.held_input.is_paused_by_unread_output
 
     def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
-        """Return when the peer last accepted output. The result is `now` if it is reading, or if nothing is waiting."""
+        """Return when the peer was last seen to take output.
+
+        The result is `now` if it has taken bytes since the previous call, or if nothing is waiting now or was then.
+        """
         return self._output.observe(self._count_unsent(), now)
 
     def poll_output(self, now: MonotonicNs) -> bool:

@@ -2,7 +2,7 @@
 
 A monitor on the same host connects to a Unix socket. A monitor on another host opens a tunnel through NATS. Either way,
 the monitor first sends a `Hello`, and the gateway replies with a `Welcome`. If the monitor is only probing the gateway,
-the exchange ends there. Otherwise the connection then carries the FIX session of one member token.
+nothing more is sent. Otherwise the connection then carries the FIX session of one member token.
 """
 
 import asyncio

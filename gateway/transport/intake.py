@@ -8,12 +8,12 @@ Each symbol partition has a *window*: the number of requests that may be in flig
 answers within the *target latency*, a fraction of `stall_timeout_ms`. So the window is the number of requests that the
 partition has finished during the last target latency. For example, at 20,000 requests per second and a target latency
 of 250 ms, the window is 5,000. By Little's law, answers then take about the target latency, however fast the machine is
-and however many gateways use it. While answers come sooner, the window grows, so a distant partition is not mistaken
-for a busy one.
+and however many gateways use the partition. While answers take less than the target latency, the window grows. So a
+partition with a long network delay is not mistaken for a busy one.
 
 A partition answers in the order of its log. One answer therefore shows that all earlier requests are finished, even if
-their own answers are undelivered or never come. So a member that does not read its reports uses up neither the window
-nor its session's limit.
+their own answers are undelivered or never come. So requests stop counting as in flight even if their member does not
+read its reports. This applies both to the window and to the limit on each session's unanswered requests.
 
 While a window is full, or `LedgerBackpressure` pauses the input, connections wait for a turn (see `turns.py`). The
 participant that has used the least CPU time goes first. Decision 257 has the alternatives.
@@ -32,7 +32,10 @@ from gateway.transport.ledger_backpressure import LedgerBackpressure
 from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
-"""The smallest window, in requests. An idle partition starts with it. Even a slow machine finishes it in a second."""
+"""The smallest window, in requests. It is also the window of an idle partition.
+
+Even a slow machine finishes this many requests in a second.
+"""
 CROWDED_IN_FLIGHT_ORDERS = 50
 """The reduced limit on each session's unanswered requests, while requests pile up for a partition that has stopped.
 
@@ -55,7 +58,10 @@ cost much more CPU time per request.
 FEW_REQUESTS_BYTES = 1_024
 """The bytes of input that a connection processes at once while the intake is full.
 
-A participant with no more than this waiting counts as quiet, and gets its turn before the busy ones.
+The same size applies while requests pile up for a partition that has stopped.
+
+It also separates quiet participants from busy ones. If a connection has more input than this waiting for a turn, its
+participant counts as busy. Quiet participants get their turns first.
 """
 
 RequestKey = tuple[str, int, int]
@@ -81,7 +87,10 @@ class _Batch(Struct, frozen=True):
 
 
 class _Window:
-    """The requests of this gateway in one symbol partition."""
+    """The requests of this gateway in one symbol partition.
+
+    `size`, `published` and `finished` count each request by its cost. A plain order costs 1.
+    """
 
     def __init__(self) -> None:
         self.size = MIN_WINDOW
@@ -89,12 +98,15 @@ class _Window:
         self.batches: deque[_Batch] = deque()
         """The batches that are in flight, oldest first."""
         self.recent: deque[tuple[MonotonicNs, int]] = deque()
-        """The answers that arrived within the target latency, each as (arrival time, `finished` before the answer)."""
+        """The recent answers, each as (arrival time, value of `finished` before the answer).
+
+        An answer is dropped from here once it is older than the target latency.
+        """
         self.answered_at = MonotonicNs(0)
         self.has_stopped = False
-        """Whether the partition has stopped answering.
+        """Whether the partition is stalled, and has also answered nothing for `stall_timeout_ms`.
 
-        This is stronger than stalled. A stalled partition may still be answering, while it works off a long queue.
+        Being stalled is not enough. A stalled partition may still be answering, while it works off a long queue.
         """
 
     @property
@@ -102,7 +114,7 @@ class _Window:
         return self.published - self.finished
 
     def resize(self, since: int) -> None:
-        """Set the size to the number of requests finished after the time `since`."""
+        """Set the size to the number of requests finished after the time `since`, but to at least MIN_WINDOW."""
         recent = self.recent
         while recent and recent[0][0] <= since:
             recent.popleft()
@@ -113,9 +125,9 @@ class _Window:
 class Intake:
     """Decides whether a gateway may process more input that can cause requests.
 
-    The full window of a stopped partition does not pause the input. The input may be for other partitions, and new
-    orders for the stopped partition are rejected anyway. Instead, `session_limit` limits how many requests can queue up
-    for it.
+    A full window normally pauses the input. The exception is the window of a partition that has stopped answering,
+    because the input may be for other partitions. New orders for the stopped partition are rejected anyway, and
+    `session_limit` bounds the other requests that queue up for it.
     """
 
     def __init__(
@@ -155,8 +167,8 @@ class Intake:
     ) -> None:
         """Count a batch of `count` requests as in flight.
 
-        The batch takes as much of the window as `cost` plain orders. `last` is its last request. The answers will
-        arrive in `user_stream`.
+        `cost` is how much of the window the batch takes, where a plain order takes 1. `last` is the batch's last
+        request. The answers will arrive in `user_stream`.
         """
         window = self._windows[partition]
         window.published = end = window.published + cost
@@ -181,7 +193,7 @@ class Intake:
     def check(self, stalled: Collection[str], now: MonotonicNs) -> None:
         """Expire overdue batches, resize the windows and detect stopped partitions.
 
-        Call this several times a second, with the partitions that are `stalled`.
+        Call this several times a second. `stalled` has the names of the stalled partitions.
         """
         for partition, window in self._windows.items():
             window.has_stopped = partition in stalled and now - window.answered_at > self._timeout_ns

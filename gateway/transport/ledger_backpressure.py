@@ -11,12 +11,13 @@ ledger is then behind by about that time.
 
 Backpressure must never stop trading, whatever the ledger does. So two minimum rates are guaranteed:
 
-- The venue may always trade at half the ledger's rate, and make at least GUARANTEED_FILLS per target lag. A ledger
-  with an old backlog therefore catches up while members trade. The ledger's rate includes operations such as
-  transfers, so a flood of those does not make it look slow.
+- The venue may always trade at half the ledger's rate, or at GUARANTEED_FILLS per target lag if that is more. The other
+  half lets a ledger with an old backlog catch up while members trade. The ledger's rate includes operations such as
+  transfers, so a flood of those does not make the ledger look slow.
 - Each gateway may always publish GUARANTEED_REQUESTS per target lag, however many fills the other gateways cause.
 
-The gateway does not wait at all for a ledger that makes no progress, or cannot be read. That would help no request.
+If the ledger makes no progress or cannot be read, the gateway applies no backpressure. Slowing down would not help
+the requests that wait for such a ledger.
 
 Decision 257 has the alternatives.
 """
@@ -107,7 +108,8 @@ class _GuaranteedRate:
 class LedgerBackpressure:
     """Compares the fills of all symbol partitions with the ledger's progress, and says when input must pause.
 
-    Call `check` several times a second, and `on_sample` with the latest transaction whenever `needs_sample`.
+    Call `check` several times a second. Whenever `needs_sample` returns True, read the ledger's latest transaction and
+    pass it to `on_sample`.
     """
 
     def __init__(self, delivery_interval_ms: int) -> None:
@@ -117,7 +119,7 @@ class LedgerBackpressure:
         It applies only in a venue that checks credit, because only there do orders wait for the ledger.
         """
         self.is_behind = False
-        """Whether the ledger is making progress, but was recently seen to lag. Input is paused only while it is."""
+        """Whether the ledger is making progress, but was recently seen to lag. Only then can `must_pause` be true."""
         self.requests = 0
         """The number of requests that the gateway has published. The caller adds to it."""
         self.fill_weight = 1
@@ -152,7 +154,7 @@ class LedgerBackpressure:
 
     @property
     def has_many_unbooked_fills(self) -> bool:
-        """Whether so many fills may be unbooked that input could have to pause."""
+        """Whether more than GUARANTEED_FILLS fills are not known to be booked. With fewer, input never has to pause."""
         return self._fills - self._booked_fills > GUARANTEED_FILLS
 
     def on_reports(self, payloads: Sequence[bytes]) -> None:
@@ -180,8 +182,9 @@ class LedgerBackpressure:
             return
         if type(transaction.operation) is TradeExecuted:
             self._forwarding_ns = transaction.time - transaction.operation.transact_time
-        # The transaction shows that every trade that entered the ledger's queue before it is booked. A trade takes
-        # `_forwarding_ns` to reach that queue, so subtract that to get the time of the last booked trade.
+        # The ledger works in queue order, so it has booked every trade that was queued before this transaction's
+        # operation. A trade takes `_forwarding_ns` to reach the queue. Subtract that time to get the `transact_time` up
+        # to which trades are booked.
         booked_until = transaction.time - self._forwarding_ns
         while self._unbooked_counts and self._unbooked_counts[0].transact_time <= booked_until:
             self._booked_fills = self._unbooked_counts.popleft().fills
@@ -193,7 +196,7 @@ class LedgerBackpressure:
         self.check(now)
 
     def has_stopped(self, now: MonotonicNs) -> bool:
-        """Return whether no sample has shown progress for some seconds."""
+        """Return whether the ledger's last observed progress is more than _STOPPED_AFTER_LAGS target lags ago."""
         return now - self._advanced_at > _STOPPED_AFTER_LAGS * self._target_lag_ns
 
     def forget_unbooked_fills(self) -> None:
@@ -221,8 +224,9 @@ class LedgerBackpressure:
             return
         fill, self._latest_fill = decode_user_stream(self._latest_fill), None
         assert isinstance(fill, Fill)
-        # Merge into this count any earlier counts whose trade times are not before this fill's. If venue time has been
-        # set back, the ledger would not reach those times for long, and the fills would look unbooked.
+        # Merge into the new count any earlier counts with the same or a later trade time. Later times occur if venue
+        # time has been set back. The ledger would then take a long time to reach them, and meanwhile the fills would
+        # look unbooked.
         seen_at, counts = now, self._unbooked_counts
         while counts and counts[-1].transact_time >= fill.transact_time:
             seen_at = counts.pop().seen_at

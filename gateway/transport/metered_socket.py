@@ -19,9 +19,9 @@ from exchange.telemetry.log import logger
 from gateway.transport.turns import Peer, Share
 
 SLICE_BYTES = 4_096
-"""The most input that is processed in one turn.
+"""The most bytes of input that are processed in one turn.
 
-Even the costliest input, in one-byte HTTP chunks or TLS records, then takes only about a millisecond.
+A turn then takes only about a millisecond, even for the costliest input: HTTP chunks or TLS records of one byte each.
 """
 _UNMETERED_SLICE_BYTES = 64 * 1024
 _RECORD_BYTES = 16 * 1024
@@ -68,7 +68,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     # --- for a subclass
 
     def create_protocol(self) -> asyncio.Protocol:
-        """Return the inner protocol. This is called in the first turn, so that a connection costs little until then."""
+        """Return the inner protocol.
+
+        This is called only once the connection has got its first turn, so that it costs little while it waits.
+        """
         raise NotImplementedError
 
     def on_crowded(self, waiting: bytes) -> bool:

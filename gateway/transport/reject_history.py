@@ -9,7 +9,7 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import RejectedLogon
 
 REJECT_LOG_LINES = 20
-"""The most log lines per session and reject code in REJECT_LOG_WINDOW_S. All unknown sessions share one limit."""
+"""The most log lines per session and reject code in REJECT_LOG_WINDOW_S. All unknown sessions count as one session."""
 REJECT_LOG_WINDOW_S = 10
 _MAX_RECENT = 100
 log = logger()

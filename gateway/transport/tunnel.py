@@ -32,9 +32,9 @@ class Tunnels:
     def __init__(self, relay: Relay, process: str) -> None:
         self.relay = relay
         self.instance = secrets.token_hex(8)
-        """A random ID for this service's subject, which also contains the process name.
+        """A random ID that is part of this service's subject.
 
-        Only the NATS user of that process may subscribe to the subject.
+        The subject also contains the name of the process. Only the NATS user of that process may subscribe to it.
         """
         self.by_key: dict[bytes, Tunnel] = {}
         self.tasks: set[asyncio.Task[None]] = set()

@@ -14,8 +14,8 @@ A handler cannot bypass this by forgetting to ask for a turn. Its coroutines run
 *step*: the code between two suspensions. A turn gives the connection a small *credit* of CPU time for such steps. Once
 the credit is used up, the next step of any of the connection's tasks waits for another turn.
 
-This module decides who uses the loop next. `FairQueue` has another job: it shares a slot, such as a lock, that a
-request keeps while it waits.
+This module decides only who uses the loop next. `FairQueue` has a different job. It shares out a resource, such as a
+lock, that a request holds even while it is suspended.
 """
 
 import asyncio
@@ -33,18 +33,18 @@ from exchange.telemetry.log import logger
 from gateway.transport.allowance import Allowance
 
 ANONYMOUS_PERCENT = 50
-"""The share of the loop's time for the peers of one port that have not authenticated."""
+"""The share of the loop's time that the unauthenticated peers of one port may use together."""
 AUTHENTICATED_PERCENT = 80
-"""The share of the loop's time for all authenticated peers together, and for the peers of a Unix socket.
+"""The share of the loop's time for each lane without a port: authenticated peers, or the peers of a Unix socket.
 
 It is below 100 so that the lane pauses now and then. An operator command needs many iterations of the loop, and those
 are quick while the lane is paused.
 """
 _BURST_NS = 100_000_000
 _PREEMPTION_NS = 20_000_000
-"""The most elapsed time beyond its CPU time that one piece of work is charged for.
+"""The limit on how far the elapsed time that is charged for a piece of work may exceed its CPU time.
 
-If the work took longer, the process was suspended meanwhile, which is not the peer's fault.
+A larger difference means that the process was suspended during the work, which is not the peer's fault.
 """
 
 _ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 4_000_000
@@ -92,8 +92,8 @@ _Waiting = TypeVar("_Waiting", bound=_Entrant)
 class _CpuQueue(Generic[_Waiting]):
     """A queue that serves the entrant with the lowest `place` first (start-time fair queueing).
 
-    While an entrant is idle, its place stays the same, and the places of the busy entrants grow. So it has priority
-    when it returns. This *head start* is limited to _HEAD_START_NS.
+    While an entrant is idle, its place stays the same, and the places of the busy entrants grow. So the idle entrant
+    has priority when it returns. This *head start* is limited to _HEAD_START_NS.
     """
 
     def __init__(self) -> None:
@@ -101,13 +101,13 @@ class _CpuQueue(Generic[_Waiting]):
         self._heap: list[tuple[int, int]] = []
         self._tickets = itertools.count()
         self._fair_place = _HEAD_START_NS
-        """The queue's virtual time: the place that the busy entrants have reached."""
+        """The *fair place*: the place that the busy entrants have reached. Fair queueing calls it virtual time."""
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def catch_up(self, entrant: _Waiting) -> None:
-        """Limit the head start that an entrant has gained while it was idle to _HEAD_START_NS."""
+        """Cap an entrant's head start at _HEAD_START_NS, however long the entrant has been idle."""
         if entrant.place < (earliest := self._fair_place - _HEAD_START_NS):
             entrant.place = earliest
 
@@ -140,9 +140,9 @@ class _CpuQueue(Generic[_Waiting]):
     def charge(self, entrant: _Waiting, cost_ns: int) -> None:
         entrant.place += cost_ns
         if self._waiting:
-            # Advance the fair place, from which a new entrant's place is derived. If it stood still, an endless flood
-            # of new entrants would always be ahead of the busy ones. Advance it at only half the pace of a busy
-            # entrant's place, so that an entrant that stays busy loses its head start.
+            # Advance the fair place. New entrants start just ahead of it, so if it stood still, an endless flood of
+            # them would always be ahead of the busy ones. Advance it only half as fast as the place of a busy entrant
+            # grows. An entrant that stays busy then catches up with it, and so loses its head start.
             self._fair_place += cost_ns // (2 * len(self._waiting) + 2)
         elif entrant.place > self._fair_place:
             self._fair_place = entrant.place
@@ -185,7 +185,11 @@ class Lane:
         return peer
 
     def wait_ns(self) -> int:
-        """Return how long the lane must pause, or 0. It pauses if it has used up its share, or for `find_pause_ns`."""
+        """Return how long the lane must pause, or 0.
+
+        It pauses if it has used up its percentage of the loop's time, or if the callback `find_pause_ns` asks for a
+        pause.
+        """
         wait_ns = self.allowance.wait_ns(MonotonicNs(time.monotonic_ns()))
         return wait_ns if self._find_pause_ns is None else max(wait_ns, self._find_pause_ns())
 
@@ -213,7 +217,7 @@ class Turns:
     def try_turn(self, lane: Lane) -> bool:
         """Take a turn without queueing, and return whether that was possible.
 
-        The attempt fails if another peer of the lane is waiting, the round is used up, or the lane is paused.
+        The attempt fails if any peer of the lane is waiting, the round is used up, or the lane is paused.
         """
         if lane.waiting or self._left_ns <= 0 or lane.wait_ns():
             return False
@@ -261,7 +265,7 @@ class Turns:
         self._used_in_second[peer.name, lane.port] += held_ns
 
     def extend_turn(self, cost_ns: int) -> None:
-        """Deduct a finished turn's cost from the round, apart from the minimum that was deducted in advance."""
+        """Deduct the rest of a finished turn's cost from the round. _MIN_TURN_NS was deducted when the turn began."""
         self._left_ns -= max(cost_ns - _MIN_TURN_NS, 0)
 
     def request_round(self) -> None:
@@ -293,8 +297,8 @@ class Turns:
                 self._lanes.rotate(-1)
                 self._serve(lane)
                 has_served = True
-        # Schedule the next round only now, so that it runs after the tasks that this round has woken. They then start
-        # within this round's time, and at least the first of them is always allowed to.
+        # Schedule the next round only now, so that the tasks that this round has woken run before it. `may_start` then
+        # checks them against this round's time, and always lets the first task of each lane start.
         loop = asyncio.get_running_loop()
         if has_served:
             self._round_began_ns = began_ns
@@ -329,7 +333,7 @@ _turns: WeakKeyDictionary[asyncio.AbstractEventLoop, Turns] = WeakKeyDictionary(
 
 
 def get_turns() -> Turns:
-    """Return the turns of the running loop, which the ports of all its services share."""
+    """Return the running loop's `Turns`. All ports of all services on that loop share this object."""
     loop = asyncio.get_running_loop()
     if loop not in _turns:
         _turns[loop] = Turns()
@@ -351,7 +355,7 @@ class Share(_Entrant):
         self._work: deque[Callable[[], object]] = deque()
         self._ticket: int | None = None
         self._has_turn = False
-        """Whether the connection's latest turn has yet to be used to start a task.
+        """Whether the connection's latest turn can still start a task. Each turn may start one.
 
         If so, `wait_for_turn` needs no new turn. One turn is thus enough to read a request and to start its handler.
         """
@@ -373,7 +377,7 @@ class Share(_Entrant):
             self._join_queue()
 
     def forgo_head_start(self) -> None:
-        """Treat the peer as busy from now on, because it has a lot of work waiting.
+        """Remove the peer's head start in its lane. Call this when the peer has a lot of work waiting.
 
         Quiet peers then overtake it at once, even if many busy peers start at the same moment.
         """
@@ -403,7 +407,7 @@ class Share(_Entrant):
     def delay_step(self) -> asyncio.Future[None] | None:
         """Return a future that the next step must wait for, or None if it may run now.
 
-        Only `meter` calls this. After waiting, it calls `end_delay`.
+        Only the wrapper that `meter` returns calls this. If it gets a future, it calls `end_delay` after the wait.
         """
         # Run at once if there is credit left and no earlier step is waiting. If an earlier step waits, this one must
         # too, so that a connection's requests stay in order.
@@ -483,7 +487,10 @@ class Share(_Entrant):
             self.setup_turns -= 1
 
     def _charge(self, cpu_ns: int, began: MonotonicNs) -> None:
-        """Charge for work that has just ended. This runs several times for each request, so it avoids calls."""
+        """Charge for work that has just ended.
+
+        This runs several times for each request, so it is written with few function calls, for speed.
+        """
         now, longest_ns = MonotonicNs(time.monotonic_ns()), cpu_ns + _PREEMPTION_NS
         held_ns = now - began if now - began < longest_ns else longest_ns
         peer, place, starter, self._starter = self.peer, self.place, self._starter, None

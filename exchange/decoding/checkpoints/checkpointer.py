@@ -3,13 +3,15 @@
 A checkpoint is written in three steps:
 
 1. The replica takes a cut between two input records.
-2. The snapshot is encoded, in a child process if the state is large, and published to the state partition.
+2. The snapshot is encoded and published to the state partition. Kinds of decoder with a large state encode it in a
+   child process.
 3. Once the snapshot and the cut are durable, the checkpoint record goes to the command partition.
 
 A checkpoint therefore never refers to data that a crash could lose (architecture, rule 6). Only one is in progress at a
 time, and a cut that falls due meanwhile is skipped.
 
-A checkpoint only shortens the next start, so its failure degrades health and never stops the replica.
+A replica can run without checkpoints, so a failure never stops it. Lasting failures degrade health, because restarts
+get slower and retention waits.
 """
 
 import asyncio
@@ -58,13 +60,16 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import CheckpointStatus
 
 _MAX_BYTES_NOT_DURABLE = 512 * 1024
-"""The most snapshot bytes that may be waiting for a sync before publishing pauses. Orders share the same disk."""
+"""The most snapshot bytes that may be waiting for a sync before publishing pauses.
+
+Orders are synced to the same disk, so a large burst of snapshot data would delay them.
+"""
 _POLL_INTERVAL_S = 0.02
 _RETRY_S = 0.25
 _MAX_REUSE = 64
-"""The most consecutive checkpoints that may reuse one stored copy of a snapshot part.
+"""The most consecutive checkpoints that may share one stored copy of a snapshot part.
 
-There is a limit because retention can remove nothing that was written after a copy that is still in use.
+While a copy is in use, retention cannot remove it, or anything written after it. This limit bounds that delay.
 """
 _STREAMS_PER_REQUEST = 256
 """The most streams whose ends one request asks for. A request for all members' streams would stall the sequencer."""
@@ -247,9 +252,10 @@ class Checkpointer:
         self._task.add_done_callback(lambda _: encoding.cancel())
 
     async def finish(self, cut: Cut, decoder: Decoder) -> None:
-        """Take a final checkpoint at `cut`, after any in progress. Return once it is published or has failed.
+        """Take a final checkpoint at `cut`, and return once it is published or has failed.
 
-        If the child process fails, retry once, because there will be no later checkpoint.
+        First wait for any checkpoint in progress. Take none if `latest` then already reaches `cut`, or if `abandon` was
+        called meanwhile. If the child process fails, retry once, because there will be no later checkpoint.
         """
         abandoned = self._abandoned
         await self._wait_until_idle()
@@ -364,8 +370,8 @@ class Checkpointer:
     async def _durable_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
         """Wait until a partition is durable up to `minimum`, and its streams up to `ends`. Return its durable end."""
         while True:
-            # Retry after a timeout. With many members, a checkpoint makes dozens of these requests, and one failure
-            # must not waste the whole snapshot.
+            # Retry a request that times out or loses its connection. With many members, a checkpoint makes dozens of
+            # these requests, and one failure must not waste the whole snapshot.
             state = await retry_until_connected(partial(self._clients[partition].state, partition, tuple(ends)))
             reached = state.durable_stream_ends
             if state.durable >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):

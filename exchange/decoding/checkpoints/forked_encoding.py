@@ -37,7 +37,7 @@ _overdue_s = 60.0
 _READ_BYTES = 256 * 1024
 _REAP_INTERVAL_S = 0.02
 _NICENESS = 3
-"""The child's nice value, which gives it half the CPU share of a trading process.
+"""The increase of the child's nice value, which gives it about half the CPU share of its parent.
 
 With a much lower share, the child would starve on a saturated machine.
 """
@@ -91,7 +91,7 @@ def _encode_and_exit(parts: Iterable[Part], reusable: Reusable, write_fd: int, p
     """Run the child process. It must never return to the parent's event loop."""
     code = 1
     try:
-        # This has no effect if the parent is already dead. The child then exits when its write to the pipe fails.
+        # If the parent is already dead, this call has no effect. The child then exits when its write to the pipe fails.
         die_with_parent(parent)
         # Close the inherited descriptors. Otherwise the parent's connections, ports and locks would stay open in this
         # child after the parent has closed them.

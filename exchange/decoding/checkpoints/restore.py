@@ -34,7 +34,7 @@ from exchange.telemetry.log import Logger, logger
 
 _State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024
-"""The most records between two snapshots that `LoggedSnapshots` reads through. It seeks past a longer stretch."""
+"""The longest gap between two snapshots, in records, that `LoggedSnapshots` reads. It seeks past a longer gap."""
 
 
 class Restorable(Protocol):
@@ -70,17 +70,17 @@ class LoggedCheckpoint(NamedTuple):
 
 
 def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
-    """Restore a decoder from any replica's last checkpoint at or below the input `end`. Return it and its cut.
+    """Restore a decoder from the latest checkpoint whose input end is at most `end`. Return the decoder and its cut.
 
-    If a snapshot is corrupt, removed or unreadable by this version, the previous one is tried. If none is usable, the
-    decoder is in its initial state.
+    The checkpoint may be of any replica. If its snapshot is corrupt, removed or unreadable by this version, a few
+    earlier ones are tried. If none is usable, the decoder is in its initial state.
     """
     decoder, cut, _ = restore_first_usable(log, make, list_nearest(log, make().kind, partition, end))
     return decoder, cut
 
 
 def list_nearest(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
-    """Yield the last few checkpoints of all replicas at or below the input `end`, the latest first."""
+    """Yield the last few checkpoints of all replicas whose input end is at most `end`, the latest first."""
     replicas = _replicas(log, kind, partition)
     nearest = merge(*(_back_from(log, replica, end) for replica in replicas), key=_end, reverse=True)
     return islice(nearest, len(replicas) * CHECKPOINTS_KEPT)
@@ -112,7 +112,10 @@ def checkpoints_added(log: History, earlier: History, kind: str, partition: str)
 
 
 def checkpoints_from(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
-    """Yield all replicas' checkpoints at or above the input `end`, ordered by cut."""
+    """Yield all replicas' checkpoints whose input end is at least `end`, ordered by input end.
+
+    This assumes that each replica wrote its checkpoints in that order. `sort_checkpoints` does not.
+    """
     return merge(*(_forward_from(log, replica, end) for replica in _replicas(log, kind, partition)), key=_end)
 
 
@@ -203,14 +206,16 @@ class LoggedSnapshots:
         """The payloads of the last snapshot that was read, by stream position. The next snapshot may share some."""
 
     def read_changed(self, checkpoint: Checkpoint) -> Mapping[str, Compressed]:
-        """Return the verified parts that have changed since the previous call. The part OUTPUTS is always included.
+        """Return the parts of a checkpoint's snapshot that are new since the previous call, after verifying them.
 
-        Raises UnusableSnapshotError or LogError.
+        The first call returns all parts. A part that was stored again counts as new, even if its content is the same.
+        The part OUTPUTS is always included if the snapshot has it. Raises UnusableSnapshotError or LogError.
         """
         at, last_end = checkpoint.contents_position, self._last_end
         self._last_end = at + checkpoint.contents_pieces
         if last_end is not None and at - last_end <= _MAX_READ_AHEAD:
-            # Ignore errors in this read-ahead. Any record that the snapshot needs is read again below.
+            # Read the records since the previous snapshot in one pass, to avoid seeks. Ignore errors here: if the
+            # snapshot needs a record that could not be read, it is read again below.
             with suppress(LogError):
                 self._read(last_end, at - last_end)
         stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces))
@@ -251,10 +256,11 @@ async def restore_latest_parts(
     names: Container[str],
     restore: Callable[[Mapping[str, bytes]], _State],
 ) -> tuple[_State | None, Cut]:
-    """Pass the parts `names` of a decoder's latest usable checkpoint to `restore`. Return its result and the cut.
+    """Call `restore` with some parts of a decoder's latest usable checkpoint. Return its result and the cut.
 
-    If `restore` raises ValueError, the previous checkpoint of either replica is tried. If no checkpoint is usable,
-    return None and the cut at position 0. Raises ConnectionError if a sequencer is unreachable.
+    `names` selects the parts. If the snapshot is unusable, or `restore` raises ValueError, the previous checkpoint of
+    either replica is tried. If no checkpoint is usable, return None and the cut at position 0. Raises ConnectionError
+    if a sequencer is unreachable.
     """
     log = logger()
     checkpoints: list[Checkpoint] = []
@@ -274,7 +280,7 @@ async def restore_latest_parts(
 async def read_recent_checkpoints(
     client: StreamClient, name: str, end: int, count: int, log: Logger
 ) -> list[Checkpoint]:
-    """Return the last `count` checkpoints of a replica's stream, oldest first."""
+    """Return the last `count` checkpoints of a replica's stream, oldest first. Unreadable ones are left out."""
     found: list[Checkpoint] = []
     position = StreamPosition(max(0, end - count))
     while position < end:

@@ -5,7 +5,7 @@ snapshots. Everything read back is verified against its digest before a decoder 
 
 Two features keep a checkpoint small (decision 240). Snapshots from releases before 1.3 use neither.
 
-- A part may be stored as its changes since an earlier version, its base (see `compression.py`).
+- A part may be stored as its changes since an earlier version, which is called its base (see `compression.py`).
 - The checkpoint record lists the ends of only a few output streams. The rest are in the part OUTPUTS.
 """
 
@@ -40,8 +40,11 @@ _CONTENTS = "contents"
 _MIN_SHARED_BYTES = 2_048
 """The size in bytes below which a mutable part is written whole in every snapshot.
 
-Reusing an old copy of so small a part would save little. It would also hold back retention, which can remove nothing
-that was written after a copy in use.
+It is compared with the compressed size of the stored base. A part can be stored as changes only if its uncompressed
+size reaches this value too.
+
+Reusing an old copy of a smaller part would save little. It would also hold back retention, which cannot remove a copy
+that is in use, or anything written after it.
 """
 
 
@@ -98,7 +101,11 @@ class UnusableSnapshotError(ValueError):
 
 
 def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
-    """Encode a part for publishing. If an earlier copy is `reusable`, encode only the changes, or nothing at all."""
+    """Encode a part for publishing: whole, as its changes, or with no data if the stored copy can be used again.
+
+    `reusable` has the earlier copies. A mutable part is encoded whole if its earlier copy is small, or if its changes
+    have grown too large.
+    """
     earlier = reusable.stored.get(part.name)
     if part.immutable and earlier is not None:
         return EncodedPart(part.name, earlier.digest, None)
@@ -109,8 +116,9 @@ def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
         if earlier.digest == digest:
             return EncodedPart(part.name, digest, None)
         changes = compress_changes(base, raw) if allows_changes else None
-        # Each snapshot writes all the changes since the base, so the changes keep growing. Once the changes written for
-        # this base would add up to the base's own size, write a new base instead.
+        # Each snapshot writes all the changes since the base, so the changes keep growing. Add up the sizes of the
+        # changes that all snapshots have written for this base, including this one. If the sum reaches the size of the
+        # base, write a new base instead.
         if changes is not None and earlier.changes_bytes + len(changes) < len(base):
             return EncodedPart(part.name, digest, changes, is_changes=True)
     return EncodedPart(part.name, digest, compress_base(raw) if allows_changes else compress_whole(raw))
@@ -144,7 +152,7 @@ def contents_records(parts: list[StoredPart]) -> list[bytes]:
 
 
 def digest_of(parts: Iterable[StoredPart]) -> bytes:
-    """Return the state digest. It covers the parts' names and digests but not their positions."""
+    """Return the state digest. It covers the name and digest of each part except OUTPUTS, but no positions."""
     return sha256(encode([(part.name, part.digest) for part in parts if part.name != OUTPUTS])).digest()
 
 

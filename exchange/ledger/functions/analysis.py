@@ -70,7 +70,10 @@ class ModuleSummary(NamedTuple):
 
 
 def analyse_module(binary: bytes) -> ModuleSummary:
-    """Check a module that wasmtime has validated. Raise InvalidFunctionError if it is outside the subset."""
+    """Check a module that wasmtime has validated, and return its summary.
+
+    Raises InvalidFunctionError if the module is outside the deterministic subset, or exceeds a limit.
+    """
     return _ModuleReader(binary).read()
 
 

@@ -1,7 +1,9 @@
 """The host functions that a WebAssembly module can import, and the errors with which a call can fail.
 
-Only integers pass between the host and the module: the host never reads or writes the module's memory. The limits
-determine whether a call succeeds, so changing one needs a new transactor version (docs/reference/limits.md).
+Only integers pass between the host and the module: the host never reads or writes the module's memory.
+
+The limits in this file determine whether a call succeeds, so changing one needs a new transactor version
+(docs/reference/limits.md).
 """
 
 from collections.abc import Sequence
@@ -198,7 +200,10 @@ def narrow(field: str, value: int, remedy: str) -> int:
 
 
 def split(value: int) -> tuple[int, int]:
-    """Return the low and high halves of a two's complement value as signed integers. Raise TrapError above 128 bits."""
+    """Return the low and high 64 bits of a two's complement value, each as a signed integer.
+
+    Raises TrapError if the value does not fit in 128 bits.
+    """
     high = value >> 64
     if not -_SIGN_BIT <= high < _SIGN_BIT:
         raise TrapError(f"value {value} exceeds 128 bits")
@@ -210,7 +215,7 @@ def _join(low: int, high: int) -> int:
 
 
 def _read_word(name: str, word: int) -> int:
-    """Return the 8-byte word number `word` of a name, padded with zeros, as a little-endian i64."""
+    """Return the 8 bytes of a name that start at byte `8 * word`, padded with zeros, as a little-endian i64."""
     if word < 0:
         raise TrapError(f"word index {word} is negative")
     return int.from_bytes(name.encode()[8 * word : 8 * word + 8].ljust(8, b"\0"), "little", signed=True)

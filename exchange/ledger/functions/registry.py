@@ -50,7 +50,7 @@ class FunctionRegistry:
         return name in self._binaries
 
     def replace(self, name: str, binary: bytes | None) -> None:
-        """Install a validated binary, or remove the function if it is None."""
+        """Install a validated binary, or remove the function if `binary` is None."""
         self._sandboxes.pop(name, None)
         if binary is None:
             del self._binaries[name]
@@ -64,12 +64,12 @@ class FunctionRegistry:
         return self._sandboxes[name]
 
     def snapshot(self, versions: Mapping[str, FunctionChanged]) -> Iterator[Part]:
-        """Yield one immutable part per binary. The parts are encoded without wasmtime, so a forked child can do it."""
+        """Yield one immutable part per binary. Encoding a part does not use wasmtime, so it is safe after a fork."""
         for name, binary in sorted(self._binaries.items()):
             yield Part(_format_part_name(versions[name]), immutable=True, encode=partial(bytes, binary))
 
     def restore(self, versions: Mapping[str, FunctionChanged], parts: Mapping[str, bytes]) -> None:
-        """Restore a new registry. Raises ValueError if a binary is missing or does not have its digest."""
+        """Fill an empty registry from a snapshot. Raises ValueError if a binary is missing or has the wrong digest."""
         for name, version in versions.items():
             if version.digest is not None:
                 binary = parts.get(_format_part_name(version), b"")

@@ -1,4 +1,7 @@
-"""Compiles and runs modules with wasmtime. Import it only when a module is needed, because the library is large."""
+"""Compiles and runs WebAssembly modules with wasmtime.
+
+The wasmtime library is large, so import this file only when a WebAssembly module is needed.
+"""
 
 import functools
 from collections.abc import Sequence
@@ -54,7 +57,7 @@ class Sandbox:
         self._reusable = instance if stateless else None
 
     def run(self, arguments: Sequence[int], host: HostCall) -> int:
-        """Call the entry point and return its status. Raise TrapError or OutOfFuelError if it does not return."""
+        """Call the entry point and return its status code. Raise TrapError or OutOfFuelError if the call is aborted."""
         if len(arguments) != self.argument_count:
             raise TrapError(f"the call passed {len(arguments)} arguments; pass {self.argument_count}")
         if self._entry_point == WIDE_ENTRY_POINT:

@@ -2,7 +2,10 @@
 
 
 class LedgerError(Exception):
-    """A request failed. `code` is stable. Nothing was submitted, unless this is an OutcomeUnknownError."""
+    """A request failed. `code` identifies the kind of error, and does not change between releases.
+
+    Nothing was submitted, unless this is an OutcomeUnknownError.
+    """
 
     code: str
 
@@ -14,7 +17,7 @@ class InvalidRequestError(LedgerError):
 
 
 class PositionLostError(LedgerError):
-    """A page would start at a transaction that the venue has lost."""
+    """A query's cursor points to a transaction that was lost in a restore or an accepted data loss."""
 
     code = "position_lost"
 
@@ -26,7 +29,7 @@ class TooLargeError(LedgerError):
 
 
 class NotFoundError(LedgerError):
-    """The subject of a query does not exist. The code is `unknown_` and the subject, such as `unknown_account`."""
+    """A query names something that does not exist. The code says what it is, such as `unknown_account`."""
 
     def __init__(self, subject: str, name: str | int) -> None:
         super().__init__(f"{subject} {name!r} does not exist")
@@ -34,7 +37,10 @@ class NotFoundError(LedgerError):
 
 
 class UnavailableError(LedgerError):
-    """The service is disconnected, catching up or shutting down. Retry later."""
+    """The service cannot handle the request now. Retry later.
+
+    For example, it is disconnected, catching up or shutting down, or a read of the log has timed out.
+    """
 
     code = "not_ready"
 
@@ -46,7 +52,7 @@ class OverloadedError(LedgerError):
 
 
 class OutcomeUnknownError(LedgerError):
-    """The operations were submitted, but their outcome is unknown. They may have been executed, or may be later."""
+    """The operations were submitted, but their outcome is unknown. They may have run already, or may still run."""
 
     code = "outcome_unknown"
 

@@ -66,7 +66,7 @@ class ComputeFollower:
         self.index = ends.get(TRANSACTIONS, 0)
 
     def on_truncated(self, cut: Position) -> None:
-        """Drop the provisional results, and continue at the live edge."""
+        """Stop giving provisional answers to the waiting requests. The subscription continues at the live edge."""
         self._pipeline.on_truncated()
 
     def on_records(self, run: ReadRun) -> None:

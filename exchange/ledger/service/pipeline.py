@@ -74,12 +74,12 @@ class SubmissionPipeline:
         self._awaiting_compute: set[int] = set()
         """The first positions of the batches whose requests wait for the level `computed`."""
         self._committed_end = 0
-        """One more than the highest stream position that has a committed transaction."""
+        """One more than the highest position in the operations stream whose transaction is committed."""
         self._overtaken_seconds: set[int] = set()
-        """The timer for MAX_OVERTAKEN_S: the seconds for which the oldest batch has been overtaken and stuck.
+        """The seconds, in sequencing time, during which the oldest batch has been overtaken and has made no progress.
 
-        A second is added only if the ledger committed a transaction in it. An outage of the ledger therefore does not
-        count against the timeout.
+        The size of this set is compared with MAX_OVERTAKEN_S. A second is added only if the ledger committed a
+        transaction in it. An outage of the ledger therefore does not count against the timeout.
         """
         self._in_flight_bytes = 0
         self.in_flight = 0
@@ -104,7 +104,10 @@ class SubmissionPipeline:
     def publish(
         self, payloads: Sequence[bytes], wait: WaitLevel, now: MonotonicSeconds, count: int
     ) -> asyncio.Future[list[Transaction]]:
-        """Publish a non-empty batch of `count` operations. Cancelling the returned future does not stop them."""
+        """Publish a non-empty batch of `count` operations, and return a future for their transactions.
+
+        Cancelling the future does not stop the operations.
+        """
         first, answer = self._publication.next, asyncio.get_running_loop().create_future()
         self._publication.stage(payloads)
         batch = _Batch(first, first + len(payloads), count, sum(map(len, payloads)), now, answer)
@@ -149,7 +152,10 @@ class SubmissionPipeline:
             self._check_for_gap(self._batches[0], transactions[-1])
 
     def _check_for_gap(self, oldest: _Batch, latest: Transaction) -> None:
-        """Raise ReadGapError if an operation has been overtaken for so long that it cannot be waiting for funds."""
+        """Raise ReadGapError if the oldest batch has been overtaken and stuck for more than MAX_OVERTAKEN_S.
+
+        A wait for funds never takes that long, so a transaction must be missing.
+        """
         if self._committed_end > oldest.first + len(oldest.committed):
             self._overtaken_seconds.add(latest.time // SECOND_NS)
         if len(self._overtaken_seconds) > MAX_OVERTAKEN_S:

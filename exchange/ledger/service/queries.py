@@ -28,14 +28,17 @@ from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, Utc
 from exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 
 _MAX_CHARGE_NS = 20_000_000
-"""The most time that one read of the log counts towards the limit `ledger_read_percent`.
+"""The longest time for which one read of the log is charged against the limit `ledger_read_percent`.
 
-That limit is about the time for which reads keep the sequencer busy. A read that takes longer than this has spent most
-of its time waiting in a queue.
+That limit bounds the time for which reads keep the sequencer busy. A read that takes longer than _MAX_CHARGE_NS has
+spent most of its time waiting in a queue, and waiting is no work for the sequencer.
 """
 
 ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
-"""Reads `transactions` from a durable position. Returns one or more consecutive payloads, or raises LogError."""
+"""Reads the `transactions` stream from a durable position. Returns consecutive payloads, or raises LogError.
+
+The result has at least one payload.
+"""
 
 PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0
@@ -149,12 +152,15 @@ class Balance(NamedTuple):
 
     @property
     def available(self) -> int:
-        """What can be withdrawn. It is negative while a credit line is in use."""
+        """The total minus `held`, `reserved` and `collateral`. It is negative while a credit line is in use."""
         return self.total - self.held - self.reserved - self.collateral
 
 
 class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
-    """One page of a result. To get the next page, pass `next` as `after` or `start`. It is None on the last page."""
+    """One page of a result.
+
+    To get the next page, pass `next` as the query's argument `after` or `start`. On the last page, `next` is None.
+    """
 
     items: list[_Item]
     next: _Cursor | None
@@ -163,8 +169,9 @@ class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
 class LedgerQueries:
     """Answers queries from the view's state and the log.
 
-    Each query raises NotFoundError if its subject does not exist, and InvalidRequestError for a bad page argument.
-    Queries that return transactions read the log. They can also raise HistoryUnavailableError and the errors of `read`.
+    Most queries raise NotFoundError for an account, function or transaction that does not exist. A paged query raises
+    InvalidRequestError for a bad page argument. Queries that return transactions read the log. They can also raise
+    HistoryUnavailableError, PositionLostError and the errors of `read`.
 
     A long scan of the state is split into slices. For each slice, the token holder `holder` waits for a turn in
     `turns`.
@@ -209,7 +216,7 @@ class LedgerQueries:
         return self._state.trades_noted_since
 
     def last_trades(self) -> dict[str, tuple[int, int]]:
-        """Return the cause and the number of the latest booked trade of each symbol partition."""
+        """Return the latest booked trade of each symbol partition, identified by its fields `cause` and `number`."""
         return {source.removeprefix(TRADES_PREFIX): trade for source, trade in self._state.last_trades.items()}
 
     def amendments(self, account: str) -> dict[str, int]:
@@ -262,12 +269,12 @@ class LedgerQueries:
         return self._state.find_overdrafts(account)
 
     async def overdrawn(self, after: str = "", limit: int = 100) -> QueryPage[tuple[str, int], str]:
-        """Return the overdrawn participants by name, each with the id of the transaction that has blocked it."""
+        """Return the overdrawn participants in order of name, each with the id of the transaction that overdrew it."""
         page = await self._select(self._state.overdrawn, after, limit)
         return QueryPage([(account, self._state.overdrawn[account]) for account in page.items], page.next)
 
     def budgets(self, account: str) -> dict[str, dict[str, int]]:
-        """Return an account's credit budgets in minor units, ordered by asset and then by symbol partition."""
+        """Return an account's credit budgets by asset and then by symbol partition, rounded down to minor units."""
         self._require_account(account)
         budgets: dict[str, dict[str, int]] = {}
         for partition, by_asset in sorted(self._state.budgets.get(account, {}).items()):
@@ -276,12 +283,12 @@ class LedgerQueries:
         return dict(sorted(budgets.items()))
 
     async def accounts(self, after: str = "", limit: int = 100, search: str = "") -> QueryPage[str, str]:
-        """Return the account names that contain `search` in upper or lower case, in ascending order."""
+        """Return the account names that contain `search`, ignoring case. They are in ascending order."""
         wanted = search.casefold()
         return await self._select(self._state.accounts, after, limit, lambda name: wanted in name.casefold())
 
     async def holds(self, account: str | None = None, after: str = "", limit: int = 100) -> QueryPage[Hold, str]:
-        """Return open holds by name: all of them, or those with `account` as source or target."""
+        """Return the open holds, ordered by name. If `account` is given, it must be a hold's source or target."""
         holds = self._state.holds
         if account is not None:
             self._require_account(account)
@@ -313,7 +320,10 @@ class LedgerQueries:
         return await BackwardCursor(self._state, self._read).fetch(transaction_id)
 
     async def history(self, account: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return the transactions with an entry for an account, newest first. More may follow a short page."""
+        """Return the transactions with an entry for an account, newest first.
+
+        A page can have fewer than `limit` items even if it is not the last.
+        """
 
         def previous(transaction: Transaction) -> int | None:
             return next((entry.previous for entry in transaction.entries if entry.account == account), None)
@@ -321,7 +331,7 @@ class LedgerQueries:
         return await self._follow(self._require_account(account).last_id, previous, start, limit)
 
     async def find(self, reference: str, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return the transaction in which each submitter first used a reference, newest first.
+        """Return each submitter's first transaction with `reference`, newest first.
 
         A page can be empty although more pages follow.
         """
@@ -332,7 +342,10 @@ class LedgerQueries:
         return QueryPage(found[:limit], found[limit].id if len(found) > limit else page.next)
 
     async def alerts(self, start: int | None = None, limit: int = 100) -> QueryPage[Transaction, int]:
-        """Return the transactions with alerts, newest first. More may follow a short page."""
+        """Return the transactions with alerts, newest first.
+
+        A page can have fewer than `limit` items even if it is not the last.
+        """
         return await self._follow(self._state.last_alert, lambda each: each.details.previous_alert, start, limit)
 
     async def _follow(
@@ -401,7 +414,10 @@ class LedgerQueries:
 
 
 def open_stored_queries(history: History) -> LedgerQueries:
-    """Return the queries over a stopped venue's log. All reads block. Raises HistoryUnavailableError."""
+    """Return the queries over a stopped venue's log. Raises HistoryUnavailableError.
+
+    The queries read the log synchronously, and so block the event loop.
+    """
 
     async def read(first: StreamPosition) -> list[bytes]:
         return [next(history.stream_records(CLEARING, TRANSACTIONS, first)).payload]

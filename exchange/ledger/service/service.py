@@ -52,7 +52,7 @@ The delay lets the event loop send the batch first. The view then catches up whi
 
 
 class Receipt(NamedTuple):
-    """One transaction for each submitted operation, in order. A `provisional` outcome may not be durable yet."""
+    """One transaction for each submission, in order. If `provisional` is set, they are not known to be durable."""
 
     transactions: list[Transaction]
     provisional: bool
@@ -91,7 +91,10 @@ class LedgerService:
         self._failures = Counter({error.code: 0 for error in (UnavailableError, OverloadedError, OutcomeUnknownError)})
 
     async def start(self) -> None:
-        """Restore the view and subscribe. The service is ready once it has caught up, even without a transactor."""
+        """Restore the view and subscribe to the transactions.
+
+        The service becomes ready once it has caught up, even if no transactor is running.
+        """
         first = await retry_until_connected(lambda: restore_view(self._view, self._clients))
         streams = (TRANSACTIONS,)
         state = await retry_until_connected(lambda: self._client.state(CLEARING, streams))
@@ -148,7 +151,7 @@ class LedgerService:
 
     @property
     def scales(self) -> Mapping[str, int]:
-        """The number of decimal places of each asset. Unlike a query, this does not wait for the view to catch up."""
+        """The number of decimal places of each asset. Unlike a query, this does not apply deferred transactions."""
         return self._view.scales
 
     @property
@@ -243,8 +246,8 @@ class LedgerService:
             raise UnavailableError(f"force: {Rules.has_forced_operations.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
-            # Let a single freeze skip the queue and exceed the in-flight limit. It is urgent, and must not wait behind
-            # a batch of payouts.
+            # Let a single freeze skip the queue, and allow it twice the in-flight limit. It is urgent, and must not
+            # wait behind a batch of payouts.
             return _encode_submissions(submissions)
         if (waiting := self._waiting[holder]) >= self._limits.ledger_waiting_requests:
             raise OverloadedError(f"{waiting} requests of {holder} are waiting (ledger_waiting_requests); retry later")
@@ -354,7 +357,8 @@ def find_original_ids(submissions: Sequence[Submission]) -> list[int]:
 def replace_reversals(submission: Submission, reversals: Mapping[int, Reversal]) -> Submission:
     """Replace each reversal in a submission with its version in `reversals`, which has the legs from the log.
 
-    Any legs that the caller has supplied are discarded, because the transactor books legs without verifying them.
+    Any legs that the caller has supplied are discarded. They could be forged, and the transactor would book them
+    without checking them against the original transaction.
     """
     match submission.operation:
         case Reversal(transaction=original):

@@ -37,10 +37,10 @@ class LedgerView:
         self._unapplied: list[Transaction] = []
         self._last_id = state.last_id
         self.count = state.count
-        """The number of transactions that the view has, including those in its checkpoint: the next stream position."""
+        """The next position in the `transactions` stream. It counts all transactions, including the checkpoint's."""
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
-        """Load a transactor's uncompressed snapshot. Raises ValueError if it has another format."""
+        """Load a transactor's uncompressed snapshot. Raises ValueError if the snapshot's format is unknown."""
         self._reset(restore_state(parts))
 
     @property
@@ -62,10 +62,11 @@ class LedgerView:
     def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:
         """Take durable records that begin at stream position `first`, and return their transactions.
 
-        `waiting_stream` is this service's operations stream, if any submitter is waiting for an answer. If all the
-        transactions come from that stream and change only balances, they are not applied yet. They are deferred until
-        `catch_up` or a read of `state`. Records that the checkpoint already covers are skipped. Raises ReadGapError if
-        a transaction is missing.
+        Records that the view already has are skipped. Raises ReadGapError if a transaction is missing.
+
+        `waiting_stream` is this service's operations stream while it has a batch in flight, and otherwise None. If all
+        the transactions come from that stream and change only balances, they are not applied yet. They are deferred
+        until `catch_up` or a read of `state`.
         """
         transactions = list(map(decode_transaction, payloads[max(0, self.count - first) :]))
         last_id = self._last_id
@@ -90,11 +91,11 @@ class LedgerView:
 
 
 async def restore_view(view: LedgerView, clients: Mapping[str, StreamClient]) -> Position:
-    """Load the latest usable checkpoint of either replica, and return the position from which to subscribe.
+    """Load the latest usable checkpoint of either transactor, and return the position from which to subscribe.
 
-    That position is the end of the checkpoint's input. Every transaction that the checkpoint lacks comes after it,
-    because a transaction follows its input record in the same partition. Raises ConnectionError if a sequencer is
-    unreachable.
+    That position is the end of the checkpoint's input. Every transaction that the checkpoint lacks comes after that
+    position, because a transaction follows its input record in the same partition. Raises ConnectionError if a
+    sequencer is unreachable.
     """
     _, cut = await restore_latest_parts(clients, TRANSACTOR, CLEARING, (STATE_PART,), view.restore)
     return Position(cut.end)

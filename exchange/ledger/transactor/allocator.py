@@ -5,7 +5,7 @@ A matcher's budget request or a submission may need funds that are in the budget
 
 - If the spare funds do not cover the first demand, the allocator recalls the unused budgets of the other partitions.
 - A budget request is granted when those partitions have responded, or after a timeout. If the spare funds are still too
-  small, it gets all of them.
+  small, the request gets whatever is spare.
 - A submission's demand stays first in the queue until the submission has executed. Otherwise a later budget request
   could take the recalled funds back.
 """
@@ -70,9 +70,9 @@ class Allocator:
         This *earmarks* the funds: they are recalled, and no later budget request gets them before `release` is called.
         """
         queue = self._ledger.demands.get(key)
-        # If the last demand is also for submissions, join it, but only if its recall has not been sent yet. A fill or a
-        # cancel may have freed funds after that recall, and the submitter may be counting on those funds. Only a new
-        # recall would fetch them.
+        # Share the last demand if it is also for submissions and its recall has not been sent yet. A recall that was
+        # already sent is not enough. A fill or a cancel may have freed more funds since then, and the submitter may be
+        # counting on them. Only a new recall would fetch those funds.
         if queue and queue[-1].source == SUBMISSIONS and not queue[-1].recall:
             queue[-1].request = number
         else:
@@ -142,7 +142,10 @@ class Allocator:
         self._due |= dict.fromkeys(self._ledger.demands)
 
     def serve(self, now: UtcNs) -> None:
-        """Serve the demands that need not wait any longer, and start the recalls for the others."""
+        """Serve the demands that are ready, and start a recall for a demand that is first in its queue and must wait.
+
+        This looks only at the queues that have been marked in `_due` since the last call.
+        """
         demands = self._ledger.demands
         while self._due:
             key, _ = self._due.popitem(last=False)
@@ -162,7 +165,7 @@ class Allocator:
                 demands.pop(key, None)
 
     def revoke_uncovered(self, keys: Iterable[FundsKey], now: UtcNs) -> None:
-        """Revoke the part of each account's budgets that its funds do not cover, for example after a bust.
+        """Revoke the part of each account's budgets that its funds and credit line do not cover, as after a bust.
 
         A matcher that is then short of budget sends a new request.
         """
@@ -229,5 +232,8 @@ class Allocator:
 
 
 def is_overdue(since: UtcNs, now: UtcNs) -> bool:
-    """Return whether a wait for a recall has lasted too long, or began before venue time was set back."""
+    """Return whether the wait for a recall, which began at `since`, has timed out.
+
+    It has also timed out if venue time has been set back to before `since`.
+    """
     return not 0 <= now - since < MAX_RECALL_NS

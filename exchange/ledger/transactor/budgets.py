@@ -28,7 +28,7 @@ def book_request(builder: TransactionBuilder, partition: str, request: BudgetReq
 
 
 def book_return(builder: TransactionBuilder, partition: str, report: BudgetReturned) -> None:
-    """Lower a budget by the amount that its matcher has returned, and record how much open orders reserve."""
+    """Lower a budget by the amount that its matcher has returned. Also record the part reserved for open orders."""
     if budget := find_budget(builder, partition, report.account, report.asset):
         amount = pack_amount(int(budget.amount) - int(report.amount))
         builder.effects.append(replace(budget, amount=amount, reserved=report.reserved))
@@ -37,10 +37,10 @@ def book_return(builder: TransactionBuilder, partition: str, report: BudgetRetur
 def spend_budget(
     builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
 ) -> bool:
-    """Deduct the exact cost of a fill from the ledger's copy of a budget. The matcher has already charged its copy.
+    """Deduct the cost of a fill from the ledger's copy of a budget. The matcher has already charged its copy.
 
-    Return whether the budget exists and covered the whole cost. The cost is negative if a fill in a collateralized
-    contract frees cash.
+    `cost` is in the units of `to_exact`. It is negative if a fill in a collateralized contract frees cash. Return
+    whether the budget exists and covered the whole cost.
     """
     budget = find_budget(builder, partition, account, asset)
     if budget is None:
@@ -57,7 +57,10 @@ def spend_budget(
 
 
 def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
-    """Add an exact amount to a budget, and instruct its matcher to do the same."""
+    """Raise a budget by `amount`, and instruct its matcher to do the same. `amount` is in the units of `to_exact`.
+
+    If the account is blocked, first instruct the matcher to cancel the account's orders.
+    """
     account, asset, state = budget.account, budget.asset, builder.state
     if state.is_blocked(account):
         block_orders(builder, account, budget.partition)
@@ -77,7 +80,7 @@ def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: in
 
 
 def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: int) -> None:
-    """Take an exact amount from a budget, and instruct its matcher to do the same."""
+    """Lower a budget by `amount`, and instruct its matcher to do the same. `amount` is in the units of `to_exact`."""
     builder.effects += (
         replace(budget, amount=pack_amount(int(budget.amount) - amount)),
         RevokeBudget(budget.account, budget.asset, budget.partition, budget.request, pack_amount(amount)),
@@ -101,10 +104,12 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
 
 
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
-    """Return the exact amount to grant for a request, and whether the grant is *short*.
+    """Return the amount to grant for a request, and whether the grant is *short*.
 
-    A grant is short if the request is for more than the account has left, or for everything. It then consists of all
-    that is left.
+    `wanted` is the requested amount, or None for everything. Both amounts are in the units of `to_exact`.
+
+    A grant is short if the request is for more than the account has left, or for everything. The grant is then all that
+    is left.
     """
     spare = builder.state.find_spare(budget.account, budget.asset)
     # Subtract the funds that were revoked from other partitions, but that their matchers may still spend. Funds revoked

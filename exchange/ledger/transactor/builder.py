@@ -83,7 +83,8 @@ class TransactionBuilder:
     def is_unusual(self) -> bool:
         """Whether any entry has left an available balance negative, or has a number beyond 64 bits.
 
-        If not, the checks for shortfalls and overflows can be skipped.
+        The negative balance of a reserved account does not count. If this is False, the checks for shortfalls and
+        overflows can be skipped.
         """
         return self._has_overdraft or self._is_wide
 
@@ -128,7 +129,10 @@ class TransactionBuilder:
         return int(total), int(held)
 
     def add_entry(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
-        """Add an entry with signed changes, without checking it. The account and the asset must exist."""
+        """Add an entry, without checking it. The account and the asset must exist.
+
+        `amount` is added to the total, and `held_change` to the amount held. Either may be negative.
+        """
         key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
         total, held = self._balances.get(key) or stored.balances.get(asset, (0, 0))
         if type(total) is not int or type(held) is not int:  # testing the type is faster than always calling `int()`
@@ -162,7 +166,12 @@ class TransactionBuilder:
         return {(each.account, each.asset): (int(each.total), int(each.held)) for each in self.entries[: point.entries]}
 
     def check(self, since: Savepoint = START, may_overdraw: bool = False) -> None:
-        """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
+        """Raise RejectedError if the pending entries break a rule that all operations share.
+
+        The whole transaction must balance, and have at most MAX_ENTRIES entries. The entries after the savepoint
+        `since` must not overflow or change a position in a contract. They also must not overdraw an account or take
+        funds that are set aside, such as for a budget. `may_overdraw` skips these last two checks.
+        """
         self.check_balanced()
         if self.state.contracts:
             self.check_no_contract(since)
@@ -179,7 +188,10 @@ class TransactionBuilder:
             raise RejectedError(Status.LIMIT_EXCEEDED, f"the transaction has over {MAX_ENTRIES} entries; split it")
 
     def check_not_overdrawn(self, since: Savepoint) -> None:
-        """Raise RejectedError if an entry after a savepoint takes or holds funds of an overdrawn participant."""
+        """Raise RejectedError if the entries after a savepoint take funds from an overdrawn participant.
+
+        Placing a hold counts as taking funds.
+        """
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
             if account not in self.state.checked:
@@ -201,7 +213,7 @@ class TransactionBuilder:
         return f"{self.format_amount(amount, asset)}{more}", remedy
 
     def check_no_contract(self, since: Savepoint) -> None:
-        """Raise RejectedError if an entry after a savepoint is in a contract.
+        """Raise RejectedError if the asset of an entry after a savepoint is a contract.
 
         Only trades and the settlement may change positions in a contract, because the positions must sum to zero.
         """

@@ -3,10 +3,12 @@
 The ledger recognizes a retry by its reference, but cannot remember every reference for ever. The window collects the
 references of consecutive operations in *pages*, and forgets the oldest page once enough operations have followed it.
 
-A very late retry must still not be executed twice. So the window also keeps a time called the *horizon*: every
-forgotten reference was created and used no later than that. For an operation with an unknown reference, there are two
-cases. If its `created_at` is after the horizon, the operation is certainly new. Otherwise it may be a retry, and is
-rejected.
+A very late retry must still not be executed twice. So the window also keeps a time called the *horizon*, up to which
+references may have been forgotten. If the window does not have an operation's reference, `created_at` decides:
+
+- After the horizon: the operation is certainly new.
+- At or before the horizon: the operation may be a retry, and is rejected.
+- Not given: the operation is executed as a new one.
 """
 
 import struct
@@ -29,7 +31,7 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 PAGE_OPERATIONS = 8_192
 
 _BUSY_NS = 10 * SECOND_NS
-"""The minimum time for which a closed page is kept while a request is unfinished (see `count_operation`)."""
+"""How long a page is kept at least after it was closed, if a request is unfinished (see `count_operation`)."""
 
 _SHARDS = 64
 """The number of dicts over which the keys are spread.
@@ -83,7 +85,9 @@ class _Times(msgspec.Struct, array_like=True):
 
 
 class DeduplicationWindow:
-    """Remembers each reference and closed hold for N to 2N later operations, where N is `deduplication_window`.
+    """Remembers each reference and closed hold until at least `deduplication_window` more operations have executed.
+
+    A key is normally forgotten within twice that number. `count_operation` and `_drop_page` describe the exceptions.
 
     Keys are grouped into pages of consecutive operations. A closed page never changes, so only one snapshot has to
     write it. A page is dropped as a whole. Keys and values are packed, because there may be millions.
@@ -98,9 +102,10 @@ class DeduplicationWindow:
 
     @property
     def horizon(self) -> UtcNs | None:
-        """Every forgotten reference was created and last used at or before this time.
+        """The time up to which references may have been forgotten.
 
-        It is None if no reference has been forgotten.
+        Any reference that was created or first used after this time is still remembered. The horizon is None if no
+        reference has been forgotten, and also before the rule `deduplicates_by_operations`.
         """
         return self._times.horizon
 
@@ -118,7 +123,7 @@ class DeduplicationWindow:
     def add_reference(
         self, keys: Iterable[bytes], operation: Operation, transaction_id: int, status: Status, created_at: UtcNs | None
     ) -> None:
-        """Remember the outcome of an operation with an unused reference."""
+        """Remember the first use of a reference, and its outcome. It is stored under each of `keys`."""
         value = _FIRST_USE.pack(transaction_id, status, _digest(operation))
         if created_at is not None:
             value += created_at.to_bytes(_TIME_BYTES)
@@ -141,9 +146,10 @@ class DeduplicationWindow:
     def count_operation(self, now: UtcNs, size: int, is_busy: bool) -> None:
         """Count an executed operation, and drop the pages that are more than `size` operations old.
 
-        `is_busy` is whether a request is unfinished. Recent pages are then kept. Otherwise a batch that is longer than
-        the window would push out its own first references. That would move the horizon past the batch's `created_at`,
-        and the rest of the batch would be rejected as too old.
+        `is_busy` says that a request is unfinished: more of its operations follow, or submissions are waiting. A page
+        is then kept until `_BUSY_NS` after it was closed. Without that, a batch that is longer than the window would
+        push out its own first references. The horizon would move past the batch's `created_at`, and the rest of the
+        batch would be rejected as too old.
         """
         times, pages = self._times, self._pages
         times.count += 1
@@ -156,7 +162,7 @@ class DeduplicationWindow:
             self._drop_page()
 
     def count_transactions(self, count: int, size: int) -> None:
-        """Drop the pages that are more than `size` transactions old, after a total of `count` transactions.
+        """Drop the pages that are more than `size` transactions old. `count` is the number of transactions so far.
 
         This is used only before the rule `deduplicates_by_operations`. Under those earlier rules, the window's size
         counts transactions of every kind, including trades.

@@ -209,8 +209,8 @@ Several submissions can share one demand. The demand's `request` is the number o
 class Demand(msgspec.Struct, array_like=True, gc=False):
     """A need for funds that may first have to be recalled from credit budgets (see allocator.py).
 
-    `source` is the symbol partition that has requested a budget, or SUBMISSIONS. Before the rule
-    `schedules_submissions`, a submission's demand has the name of its stream instead.
+    `source` is the symbol partition that has requested a budget, or SUBMISSIONS for a submission. Before the rule
+    `schedules_submissions`, a submission's `source` is the name of its stream instead.
     """
 
     source: str
@@ -224,7 +224,7 @@ class Demand(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def wanted(self) -> int | None:
-        """The exact amount that a partition needs, or None for all that there is."""
+        """The amount that a partition needs, in the units of `to_exact`, or None for all that there is."""
         return None if self.amount is None else max(0, int(self.amount))
 
 

@@ -1,11 +1,13 @@
-"""Tracks the position that each matcher assumes for an account in a contract (docs/internals/credit.md).
+"""Tracks each account's net position in a contract, as each matcher knows it (docs/internals/credit.md).
 
 In a collateralized contract, the amount that a fill takes from a budget depends on the account's position. The ledger
 must use the same position as the matcher, or their two copies of the budget would drift apart.
 
 The matcher's position usually equals the account's balance in the ledger. The two can differ when the contract moves to
-another partition, for two reasons. The trades of the old and the new partition can reach the ledger in either order.
-And the ledger learns of a bust in the old partition before the new partition's matcher does.
+another partition, for two reasons:
+
+- The trades of the old and the new partition can reach the ledger in either order.
+- After a bust in the old partition, the ledger is updated before the new partition's matcher is.
 """
 
 import msgspec

@@ -91,7 +91,10 @@ def execute_operation(builder: TransactionBuilder, operation: Operation, since: 
 
 
 def _execute_forced(builder: TransactionBuilder, operation: ForcibleOperation) -> None:
-    """Execute an operation, even if it debits a blocked account. Reversing a deposit may also overdraw the account."""
+    """Execute an operation, even if it debits a blocked account.
+
+    A forced reversal must be that of a deposit. It is the only forced operation that is allowed to overdraw an account.
+    """
     _build_operation(builder, operation)
     if isinstance(operation, Reversal):
         _check_is_deposit(operation)
@@ -164,7 +167,10 @@ def execute_refdata(builder: TransactionBuilder, record: LedgerRefdata) -> None:
 
 
 def _set_participant(builder: TransactionBuilder, participant: Participant) -> None:
-    """Open and fund a new participant's account, and set its credit lines."""
+    """Set a participant's credit lines. If the participant is new, also open and fund its account.
+
+    Add an alert for a balance that is beyond a credit line which has just been lowered or started to apply.
+    """
     account, old_lines = participant.name, builder.state.credit_lines.get(participant.name)
     lines = _convert_amounts(builder, participant.credit_lines)
     builder.open_if_missing(account)
@@ -231,10 +237,10 @@ def _set_frozen(builder: TransactionBuilder, account: str, frozen: bool) -> None
 
 
 def _check_frozen_entries(builder: TransactionBuilder, since: Savepoint) -> None:
-    """Check that an operation moves no funds of a frozen account. A deposit is allowed.
+    """Check that an operation moves no funds of a frozen account.
 
-    The money of a deposit has already arrived at the bank. Rejecting the deposit would not send it back, but only leave
-    it unbooked.
+    Under the rule `frozen_account_accepts_deposits`, a deposit is allowed. Its money has already arrived at the bank.
+    Rejecting the deposit would not send the money back, but only leave it unbooked.
     """
     moved = [entry for entry in builder.entries[since.entries :] if entry.amount]
     only_arrive = all(entry.account == EXTERNAL for entry in moved if int(entry.amount) < 0)
@@ -321,7 +327,7 @@ def post_hold(builder: TransactionBuilder, operation: PostHold) -> None:
 
 
 def release_hold(builder: TransactionBuilder, operation: ReleaseHold) -> None:
-    """Return a hold's amount to the source's available balance."""
+    """Close a hold without a transfer, so that its amount is available to the source again."""
     close_hold(builder, _require_open(builder, operation.hold), Status.HOLD_RELEASED)
 
 

@@ -17,7 +17,8 @@ from exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Ent
 def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entry, ...]:
     """Return the entries of a transfer, deposit or withdrawal, or () if it is not plain.
 
-    A plain one is valid and has sufficient funds, and all its numbers fit in 64 bits.
+    A plain one is valid and has sufficient funds, and all its numbers fit in 64 bits. Its source already has a balance
+    in the asset, and has no credit check or budget. No frozen account or contract is involved.
     """
     if type(operation) is Transfer:
         if operation.source not in RESERVED_ACCOUNTS and operation.target not in RESERVED_ACCOUNTS:
@@ -32,7 +33,7 @@ def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entr
 def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amount) -> tuple[Entry, ...]:
     """Return the debit entry and the credit entry, or () if the movement is not plain.
 
-    A movement that lacks funds is not plain, unless its source is EXTERNAL, whose balance may be negative.
+    The source's available balance must cover the amount. The exception is EXTERNAL, whose balance may be negative.
     """
     try:
         payer, payee = state.accounts[source], state.accounts[target]
@@ -62,8 +63,9 @@ def _move(state: LedgerState, source: str, target: str, asset: str, amount: Amou
 def build_plain_trade(state: LedgerState, trade: TradeExecuted) -> tuple[tuple[Entry, ...], Details] | None:
     """Return the entries and details of a trade, or None if it is not plain.
 
-    A plain trade has no fees, and exchanges whole minor units between existing balances that fit in 64 bits. Neither
-    account has a budget, a credit line or a rounding remainder.
+    A plain trade has no fees, and is not in a settled or collateralized contract. It exchanges whole minor units
+    between existing balances that fit in 64 bits. Neither account is reserved, or has a budget, a credit line or a
+    rounding remainder.
     """
     base, quote, price, lots = trade.base, trade.quote, trade.price, trade.quantity
     if type(price) is not int or type(lots) is not int or base == quote or trade.buyer_fee or trade.seller_fee:

@@ -30,7 +30,7 @@ the account and the asset of those funds.
 
 
 class Scheduler:
-    """Executes submissions, and keeps those that must wait in the ledger's `wait_list`."""
+    """Executes submissions. Those that must wait are kept in the ledger's `wait_list`."""
 
     def __init__(self, ledger: Ledger, allocator: Allocator, execute: Execute) -> None:
         self._ledger = ledger
@@ -79,7 +79,7 @@ class Scheduler:
         return taken
 
     def _attempt(self, number: int, now: UtcNs) -> None:
-        """Try to execute a submission that waits for no other. Then try those that this unblocks, oldest first."""
+        """Try to execute a submission that has no predecessors. Then try those that this unblocks, oldest first."""
         wait_list, ready = self._ledger.wait_list, [number]
         while ready:
             waiting = wait_list.submissions[heappop(ready)]
@@ -119,7 +119,7 @@ class Scheduler:
         return placed if hold is None else [hold.source, hold.target, *placed]
 
     def _may_lack(self, key: FundsKey, amount: int) -> bool:
-        """Return whether a submission that starts to wait now may lack funds when its turn comes.
+        """Return whether a submission that starts to wait now may need a recall when its turn comes.
 
         The submission debits `amount` minor units from the account and asset in `key`.
         """
@@ -136,7 +136,8 @@ def _find_overtaken(submission: Submission) -> Subject | None:
     """Return the subject in whose queue a submission may overtake the waiting submissions, or None.
 
     Only a freeze may overtake, and only in the queue of its account. A freeze must also stop the payments that are
-    still waiting to leave the account, so it has to execute before them.
+    still waiting to leave the account, so it has to execute before them. A freeze with the option `in_order` does not
+    overtake.
     """
     if isinstance(submission.operation, FreezeAccount) and not read_options(submission).in_order:
         return ACCOUNT, submission.operation.account

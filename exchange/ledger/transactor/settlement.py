@@ -28,7 +28,7 @@ The remaining positions are converted at the next clock ticks, so that a large s
 
 
 def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
-    """Return up to `limit` accounts that have a position in a contract, in the order in which they were opened."""
+    """Return up to `limit` accounts that have a position in a contract, oldest account first. Skip `@settlement`."""
     holders = (name for name, account in state.accounts.items() if account.balances.get(asset, (0, 0))[0])
     return list(islice((name for name in holders if name != SETTLEMENT), limit))
 
@@ -36,7 +36,8 @@ def list_holders(state: LedgerState, asset: str, limit: int) -> list[str]:
 def convert_positions(builder: TransactionBuilder, contract: Contract, holders: list[str], is_last: bool) -> None:
     """Convert the positions of `holders` to cash, and release their collateral. `@settlement` takes the other side.
 
-    The holder of a short position pays, even if that overdraws its account.
+    The holder of a short position pays, even if that overdraws its account. `is_last` says that these are the
+    contract's last holders.
     """
     asset, value = contract.asset, builder.state.find_settlement_value(contract)
     positions = {holder: builder.balance(holder, asset)[0] for holder in holders}

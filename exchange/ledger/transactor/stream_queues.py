@@ -17,7 +17,7 @@ MAX_RECALLS = 3
 
 
 class StreamQueues:
-    """Executes submissions, and keeps those that must wait in the ledger's `queued`."""
+    """Executes submissions. Those that must wait are kept in `Ledger.queued`."""
 
     def __init__(self, ledger: Ledger, allocator: Allocator, execute: Execute) -> None:
         self._ledger = ledger
@@ -40,9 +40,9 @@ class StreamQueues:
     def resume(self, stream: str, now: UtcNs, has_timed_out: bool) -> None:
         """Execute the queued submissions of a stream, until one needs another recall.
 
-        If the last recall was answered, the timeout of the next recall starts now. If the last recall `has_timed_out`,
-        the next timeout is measured from the submission's arrival instead. Otherwise a stopped partition would delay
-        each queued submission by another full timeout.
+        `has_timed_out` says that the last recall timed out. The next timeout is then measured from the submission's
+        arrival, so that a stopped partition does not delay each queued submission by another full timeout. If the last
+        recall was answered, the next timeout starts now.
         """
         queue = self._ledger.queued[stream]
         while queue:
@@ -69,9 +69,11 @@ class StreamQueues:
 def _may_recall(submission: QueuedSubmission, is_late: bool, key: FundsKey) -> bool:
     """Return whether a submission may wait for a recall of the funds `key`.
 
-    The same funds are not recalled twice in a row, but may be recalled again later. A chain that debits two accounts
-    can need that. While it waits for the second account's funds, an order can take the first account's funds back into
-    a budget.
+    The result is False if `is_late` says that the wait has timed out.
+
+    The same funds are not recalled twice in a row. They may be recalled again later, up to MAX_RECALLS times in all. A
+    chain that debits two accounts can need that. While it waits for the second account's funds, an order can take the
+    first account's funds back into a budget.
     """
     recalled = submission.recalled
     return not is_late and recalled[-1:] != [key] and recalled.count(key) != MAX_RECALLS

@@ -42,7 +42,11 @@ _OVERDRAFT = AlertReason.OVERDRAFT  # looking up an enum member is slow
 
 
 def book_market_record(builder: TransactionBuilder, partition: str, record: MarketRecord) -> None:
-    """Book a record from the symbol partition `partition`. Never raises RejectedError for a trade or a listing."""
+    """Book a record from the symbol partition `partition`.
+
+    A new trade or a listing is always booked. Other records can raise RejectedError, such as the bust of an unknown
+    trade.
+    """
     match record:
         case TradeBusted() | TradeCorrected():
             _amend_trade(builder, partition, record)
@@ -129,7 +133,7 @@ def _note_late_positions(builder: TransactionBuilder, trade: TradeExecuted) -> N
 
 
 def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, quantity: int, cash: int) -> None:
-    """Add the four entries of the buyer and the seller, for exact amounts of the base and the quote asset."""
+    """Add the four entries of the buyer and the seller. `quantity` and `cash` are in the units of `to_exact`."""
     add_exact_entry(builder, trade.buyer, trade.base, quantity)
     add_exact_entry(builder, trade.seller, trade.base, -quantity)
     buyer_lock = seller_lock = 0
@@ -148,11 +152,13 @@ def _find_lock(state: LedgerState, entry: Entry) -> int:
 
 
 def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted, quantity: int, cash: int) -> bool:
-    """Deduct what each side delivers from its budget. Return True if neither side's spare funds can have fallen.
+    """Deduct what each side delivers from its budget. Return True if it is certain that no spare funds have fallen.
 
-    Spare funds are the balance minus the budgets. A debit that a budget covers lowers both by the same amount, and so
-    leaves the spare funds unchanged. Whatever a side receives only raises them. The seller's fee is not taken from a
-    budget, so the result is True only if the seller's proceeds cover that fee.
+    Spare funds are the available balance plus the credit line, minus the budgets. A debit that a budget covers lowers
+    the balance and the budget equally, so the spare funds are unchanged. Whatever a side receives only raises them. The
+    seller's fee is not taken from a budget, so the result is True only if the seller's proceeds cover that fee.
+
+    A side that has no budgets at all is ignored.
     """
     is_buyer_covered = is_seller_covered = True
     if trade.buyer in builder.state.budgets:
@@ -192,13 +198,16 @@ def _spend_cash_budgets(
 
 
 def _find_fee_cost(fee: Amount, decimals: int) -> int:
-    """Return the exact amount that a maker or taker fee takes from a budget. A rebate does not raise the budget."""
+    """Return what a maker or taker fee takes from a budget, in the units of `to_exact`. For a rebate, return 0."""
     amount = int(fee)
     return amount * EXACT_UNITS[decimals] if amount > 0 else 0
 
 
 def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
-    """Book the maker and taker fees that the matcher has reported to the members, and then run the fee function."""
+    """Book the trade's maker and taker fees, and then run the fee function.
+
+    The matcher has computed the maker and taker fees, and the members' reports already show them.
+    """
     scale = builder.scale(trade.quote)
     for account, fee in ((trade.buyer, int(trade.buyer_fee)), (trade.seller, int(trade.seller_fee))):
         amount = fee if trade.fee_decimals == scale else _rescale_fee(fee, trade.fee_decimals, scale)
@@ -215,7 +224,7 @@ def _rescale_fee(fee: int, decimals: int, scale: int) -> int:
 
 
 def add_rounding_entries(builder: TransactionBuilder) -> None:
-    """Add entries of `@rounding`, so that the entries so far sum to zero in every asset."""
+    """Add entries to the account `@rounding`, so that the transaction's entries so far sum to zero in every asset."""
     for asset, excess in builder.sums.items():
         if excess:
             builder.add_entry(ROUNDING, asset, -excess)
@@ -251,7 +260,7 @@ def _is_covered_after_conversion(builder: TransactionBuilder, account: str, asse
 
 
 def report_overdraft(account: str, asset: str, available: int, scale: int, line: int = 0) -> Alert:
-    """Return the alert for an available balance that is beyond its credit `line`. Both are in minor units."""
+    """Return the alert for a balance that is beyond its credit line. `available` and `line` are in minor units."""
     text = f"the available balance is {decimal_text(available, scale).decode()} {asset}"
     if line:
         text += f", and the credit line is {decimal_text(line, scale).decode()}"
@@ -265,10 +274,10 @@ def _define_missing_assets(builder: TransactionBuilder, record: InstrumentListed
 
 
 def add_exact_entry(builder: TransactionBuilder, account: str, asset: str, exact: int, held_change: int = 0) -> None:
-    """Add an entry for a signed exact amount.
+    """Add an entry for the signed amount `exact`, which is in the units of `to_exact`.
 
     The amount is added to the account's remainder, and the sum is rounded down to minor units. What is left over
-    becomes the new remainder.
+    becomes the new remainder. `held_change` is in minor units.
     """
     remainder = builder.state.remainders.get((account, asset), 0)
     for effect in builder.effects:  # an earlier entry of this transaction may have changed the remainder

@@ -1,4 +1,4 @@
-"""The transactor: turns each input record of the clearing partition into one transaction."""
+"""The transactor: turns the input records of the clearing partition into transactions."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import TypeVar
@@ -99,7 +99,7 @@ class Transactor:
         """The partition position of the input record that is being processed. `_outputs` collects its transactions."""
 
     def reads(self, stream: str) -> bool:
-        """Return whether a stream holds operations, trades, reference data, losses or time."""
+        """Return True for operations, trades, reference data, clock ticks, data losses and changes of venue time."""
         return stream.startswith((OPERATIONS_PREFIX, TRADES_PREFIX)) or stream in _NAMED_INPUTS
 
     def apply(
@@ -113,8 +113,8 @@ class Transactor:
     ) -> Outputs:
         """Execute a record, and return the transactions that result.
 
-        Besides the record's own transaction, these may be budget adjustments, conversions of positions, and submissions
-        that have been waiting.
+        Besides the record's own transaction, there may be others: for budget adjustments, for conversions of positions,
+        and for submissions that have been waiting. A submission that must wait gets its transaction from a later call.
         """
         self._outputs, self._position = [], position
         if stream.startswith(OPERATIONS_PREFIX):
@@ -139,12 +139,12 @@ class Transactor:
     ) -> Outputs:
         """Reject a record without executing it.
 
-        Like any reject, this takes a transaction id and uses up the reference. A retry is thus answered as a duplicate,
-        and cannot crash the transactor again. A quarantined clock tick is just skipped, and the next tick releases the
-        holds that have expired.
+        The reject takes a transaction id, and uses up a submission's reference. A retry is thus answered as a
+        duplicate, and cannot crash the transactor again. A quarantined clock tick is just skipped, and the next tick
+        releases the holds that have expired.
 
-        All waiting submissions are rejected too. The quarantined record may only have woken one of them, and that
-        submission may be the real cause of the crash.
+        All waiting submissions are rejected too. One of them may be the real cause of the crash, if the quarantined
+        record merely woke it.
         """
         self._outputs, self._position = [], position
         for source, queued in self._stream_queues.take_all():
@@ -183,7 +183,7 @@ class Transactor:
         may_wait: MayWait,
         is_quarantined: bool = False,
     ) -> FundsKey | None:
-        """Execute a submission and output its transaction. If it must wait for funds, only return their key."""
+        """Execute a submission and output its transaction, or return the (account, asset) that needs a recall first."""
         ledger, submission = self.ledger, try_decode(decode_submission, payload)
         if submission is None:
             self._reject_unread(stream, stream_position, now, _MALFORMED)
@@ -262,7 +262,10 @@ class Transactor:
         self._commit_submission(submission, transaction, ())
 
     def _commit_submission(self, submission: Submission, transaction: Transaction, new_keys: tuple[bytes, ...]) -> None:
-        """Apply and output a submission's transaction, and remember its reference under `new_keys`."""
+        """Apply and output a submission's transaction, and remember its reference under `new_keys`.
+
+        A transaction that is too large is replaced by a reject.
+        """
         ledger, operation, output = self.ledger, submission.operation, encode(transaction)
         if len(output) > MAX_TRANSACTION_BYTES:
             old = transaction.details
@@ -381,7 +384,9 @@ class Transactor:
     def _block_new_debtors(self, now: UtcNs) -> None:
         """Block the accounts that the last transaction has made overdrawn.
 
-        A settlement can overdraw an account without any entry, because unconverted positions already count as cash.
+        This searches all overdrawn accounts, and not only those in the transaction's entries. A settlement has no
+        entries, but can still overdraw an account: positions in the settled contract count as cash at once, before they
+        are converted.
         """
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
@@ -480,10 +485,11 @@ def _reject(builder: TransactionBuilder, stream: str, reject: RejectedError) -> 
 
 
 def _list_reference_keys(submission: Submission, is_shared: bool) -> tuple[bytes, ...]:
-    """Return the keys of a submission's reference in the window.
+    """Return the keys under which the deduplication window stores a submission's reference.
 
-    If a token uses the shared set of references, the reference gets two keys: one in the shared set, and one in the
-    token's own set. A retry is then still recognized after the token has started or stopped sharing.
+    Each token has its own set of references, and all Unix users share one set. If a token uses the shared set too, its
+    reference gets two keys, one in each set. A retry is then still recognized after the token has started or stopped
+    sharing.
     """
     submitter, reference = submission.submitter, submission.reference
     if not reference:
@@ -503,10 +509,10 @@ def _run_operation(builder: TransactionBuilder, operation: Operation, is_quarant
 
 
 def _check_age(created_at: UtcNs, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
-    """Return a reject if `created_at` is too old or too far in the future, or else None.
+    """Return a reject if `created_at` is too old or too far in the future. Otherwise return None.
 
-    The operation's reference is not in the window. If `created_at` is not after the horizon, the operation may
-    therefore be a retry whose reference has been forgotten.
+    The caller has not found the operation's reference in the deduplication window. Too old means at or before the
+    horizon. Such an operation may be a retry whose reference has been forgotten.
     """
     if horizon is not None and created_at <= horizon:
         text = (

@@ -1,4 +1,7 @@
-"""The submissions that wait, and the order among those that depend on each other."""
+"""The submissions that wait, and the order among those that depend on each other.
+
+Two submissions depend on each other if they share a *subject*, such as an account, a hold or a reference.
+"""
 
 from collections import OrderedDict, deque
 from collections.abc import Iterable
@@ -18,7 +21,7 @@ One hold has only two accounts. More are listed only if several waiting submissi
 
 
 class WaitingSubmission(msgspec.Struct, array_like=True, gc=False):
-    """A record of an operations stream that has yet to execute. `number` gives the order of arrival."""
+    """A submission that has yet to execute, with its place in an operations stream. `number` is its arrival order."""
 
     number: int
     stream: str

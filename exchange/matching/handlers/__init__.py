@@ -1,1 +1,1 @@
-"""The handlers of decoded input records. Each validates a request, then rejects it or calls the executor."""
+"""The handlers of decoded input records, one for each kind of request or command."""

@@ -67,7 +67,10 @@ class CloseOutHandler:
         return None
 
     def _check_reading(self, command: CloseOut) -> Reject | None:
-        """Return a reject if the balances that the operator service read from the ledger may be out of date."""
+        """Return a reject if the balances that the operator service read from the ledger may be out of date.
+
+        Also return a reject if the participant is not credit-checked, or if its budgets are suspended.
+        """
         market, name = self._market, command.participant
         credit = market.credit.get(name)
         if credit is None:

@@ -34,9 +34,9 @@ class ConnectionStateHandler:
             case SessionDisconnected():
                 tracker.on_disconnected(participant, session, record)
             case DisconnectCompleted():
-                # Record the cancel at the time when the gateway requested it, and not now. A resent order is stale if
-                # it was first sent before the cancel. If this partition was down in between, using the current time
-                # would make the orders from that outage stale.
+                # Date the cancel with the time of the gateway's request, and not with the current time. A resent order
+                # is stale if it was first sent before the cancel. This partition may have been down since the request.
+                # The current time would then make the orders from that outage stale.
                 if disconnect := tracker.complete(participant, session, record, min(event_time, self._tape.now)):
                     self._cancel_orders([disconnect])
         self._report(participant, session)

@@ -79,9 +79,9 @@ class CreditHandler:
     ) -> Reject | Wait | None:
         """Check the funds for a valid order or cancel/replace of a credit-checked participant.
 
-        Return None if the request can execute now, MUST_WAIT if the caller must park it, or else a reject. A request
-        that lacks funds first waits while the matcher asks the ledger for more. It is rejected only if the ledger's
-        answer still leaves it short.
+        Return None if the request can execute now, MUST_WAIT if the caller must park it, and a reject otherwise. A
+        request that lacks funds first waits while the matcher asks the ledger for more. It is rejected if the ledger's
+        answer still leaves it short. While the budgets are suspended, every request is rejected at once.
 
         `position` is the request's log position. For a replace, `replaced` is the live order that it changes.
         """
@@ -112,7 +112,8 @@ class CreditHandler:
                 least, wanted = least + overdue, None if wanted is None else wanted + overdue
             if wanted == 0 and self._market.rules.empty_market_buy_needs_funds:
                 # A market buy that finds no offers costs nothing, so even a blocked account's empty budget would cover
-                # it. Ask for a minimal amount, so that the ledger is consulted and can reject the order.
+                # it. Give it a minimal cost. With an empty budget, it then waits for the ledger, whose answer shows
+                # whether the account is blocked.
                 wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
@@ -135,7 +136,11 @@ class CreditHandler:
         )
 
     def must_park_stop(self, order: Order, position: int) -> bool:
-        """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""
+        """Return whether a live stop that was triggered at log position `position` must wait.
+
+        A stop waits if an earlier stop of its participant is parked. It also waits if it may need more funds and the
+        ledger has yet to refuse them. In the second case, request the funds.
+        """
         participant, attributes = order.participant, order.attributes
         credit, instrument = self._funds.credit.get(participant), self._market.instruments[attributes.symbol]
         if credit is None or not self._market.rules.triggered_stop_waits_for_funds:
@@ -192,7 +197,8 @@ class CreditHandler:
     ) -> tuple[int, int | None]:
         """Return the minimum and the maximum funds that an order needs.
 
-        The order is rejected if the minimum is not available. The maximum is None if the order could use any amount.
+        The order is rejected if the minimum is not available. The maximum is None if it is not known. That happens for
+        a buy that reaches too many price levels, or whose price cannot be estimated.
         """
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
@@ -212,9 +218,10 @@ class CreditHandler:
     def _find_most_cost(
         self, participant: str, attributes: OrderAttributes, bound: int | None, lots: int, sweep_cost: int | None
     ) -> int | None:
-        """Return the most that a market buy could spend, or None if it could spend any amount.
+        """Return the most that a market buy could spend, or None if that is not known.
 
-        That is usually `sweep_cost`, the cost of buying its lots from the best offers.
+        The result is usually `sweep_cost`, the cost of buying its lots from the best offers. `sweep_cost` is None if
+        the order reaches too many price levels to add them up.
         """
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
@@ -231,9 +238,10 @@ class CreditHandler:
         return self._funds.find_cost(participant, attributes, price, lots)
 
     def _may_pass_offers(self, participant: str, attributes: OrderAttributes) -> bool:
-        """Return whether a market buy can cost more than the best offers, because of self-trade prevention.
+        """Return whether self-trade prevention means that a market buy must be funded at its worst price.
 
-        CANCEL_OLDEST cancels the buyer's own offers instead of trading with them, so the order may reach higher prices.
+        CANCEL_OLDEST cancels the buyer's own offers instead of trading with them. So if the buyer has such offers, the
+        order may reach higher prices. For a FOK or MinQty order, any mode of self-trade prevention counts.
         """
         prevention = find_prevention(participant, attributes, self._market.self_trade_modes)
         if prevention is not None and find_minimum(attributes):
@@ -256,7 +264,8 @@ class CreditHandler:
     def check_release(self, credit: Credit, parked: ParkedRequest, block: BlockOrders | None) -> Reject | None:
         """Return a reject if a parked request must fail even with enough funds.
 
-        That is so if the budgets are suspended, the ledger has blocked the account, or the request has waited too long.
+        That is so if the budgets are suspended, or if the request has waited too long. It is also so if the ledger has
+        just blocked the account with `block`, and the request's log position is at most `block.request`.
         """
         if credit.is_suspended:
             return _SUSPENDED
@@ -265,7 +274,10 @@ class CreditHandler:
         return self.check_wait(parked.time)  # a request that has waited too long fails, as the market may have moved
 
     def check_wait(self, since: UtcNs) -> Reject | None:
-        """Return a reject if a wait that began at `since` has timed out, or if venue time was set back to before it."""
+        """Return a reject if a wait that began at `since` has timed out.
+
+        The wait also counts as timed out if venue time has been set back, so that `since` is in the future.
+        """
         limit = min(MAX_WAIT_NS, self._market.stall_timeout_ns)
         if 0 <= self._tape.now - since < limit:
             return None
@@ -323,8 +335,8 @@ class CreditHandler:
         """Let the close-out of a blocked participant trade, although its budget is empty.
 
         Before the order, request a budget of 0, because the ledger deducts fills only from a budget that it knows.
-        After the order, return whatever its fills have added to the budget. The participant could otherwise spend these
-        proceeds before the ledger has used them to pay the debt.
+        After the order, give back to the ledger whatever the fills have added to the budget. The participant could
+        otherwise spend these proceeds before the ledger has used them to pay the debt.
         """
         budget = self._funds.find_budget(participant, attributes)
         asset = find_spent_asset(self._market.instruments[attributes.symbol], attributes.side)
@@ -339,9 +351,10 @@ class CreditHandler:
         self._tape.write_budget_report(PositionReported(participant, symbol, pack_amount(position)))
 
     def follow_position(self, participant: str, symbol: str) -> None:
-        """Recompute a participant's reservation in a contract after a bust or a move has changed its position.
+        """Recompute a participant's reservation in a contract after a change of its net position other than a fill.
 
-        If the budget no longer covers the reservation, request the difference.
+        The cause is a bust, a correction, or the contract's move to this partition. If the budget no longer covers the
+        reservation, request the difference.
         """
         credit = self._funds.credit.get(participant)
         if credit is not None and symbol in credit.exposures:
@@ -484,7 +497,7 @@ class CreditHandler:
     def _cancel_collateralized(self, participant: str) -> None:
         """Cancel a participant's orders in collateralized contracts, because its credit check is being turned off.
 
-        Its parked orders are rejected later, when they are released.
+        Parked orders in these contracts are skipped. They are rejected later, when they are released.
         """
         market = self._market
         for _, order in sorted(market.participants[participant].live_positions.items()):
@@ -502,7 +515,10 @@ class CreditHandler:
             self._request(participant, asset, -budget.unused)
 
     def _request(self, participant: str, asset: str, amount: int | None) -> None:
-        """Request funds, unless the response to an earlier request is still expected."""
+        """Ask the ledger to add `amount` to a budget. None asks for all the participant's free funds.
+
+        Do nothing while an earlier request for this budget awaits its answer and has not timed out.
+        """
         budget, tape = self._funds.credit[participant].budgets[asset], self._tape
         if not budget.requested_at or self.check_wait(budget.requested_at):
             budget.requested_at = tape.now

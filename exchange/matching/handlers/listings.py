@@ -1,4 +1,4 @@
-"""Handles the records that change, delist or move an instrument, or announce its result (decisions 78 and 184)."""
+"""Handles records that list, change, delist or move an instrument, or announce its result (decisions 78 and 184)."""
 
 from msgspec import structs
 
@@ -67,7 +67,10 @@ class ListingHandler:
             self._publish_open_interest(instrument)
 
     def on_announced(self, record: ResultAnnounced) -> None:
-        """End trading in a contract and publish its result. If it is not listed here yet, that happens once it is."""
+        """End trading in a contract and publish its result.
+
+        If the contract is not listed in this partition yet, keep the result, and apply it when the contract is listed.
+        """
         self._market.announced[record.symbol] = record
         instrument = self._market.instruments.get(record.symbol)
         if instrument is not None and instrument.phase is not TradingPhase.DELISTED:
@@ -94,8 +97,8 @@ class ListingHandler:
     def on_delisted(self, record: InstrumentDelisted) -> None:
         """Delist an instrument, and settle it if the record has a settlement price.
 
-        If the instrument is not listed, the record is rejected, unless it repeats the settlement of a delisted
-        contract.
+        Reject the record if the symbol is unknown. If the instrument is delisted already, accept only a record that
+        repeats its settlement.
         """
         instrument = self._market.instruments.get(record.symbol)
         if instrument is None or (instrument.phase is TradingPhase.DELISTED and not record.repeats):
@@ -118,7 +121,11 @@ class ListingHandler:
                 self._publish_open_interest(instrument)
 
     def on_moved_orders(self, payload: bytes) -> None:
-        """Take over the ClOrdIDs or the positions of an instrument that moves here, or reject a malformed record."""
+        """Take over the ClOrdIDs or the net positions of an instrument that moves to this partition.
+
+        Reject the record if it is malformed, if it has the ClOrdIDs of an unknown participant, or if it has net
+        positions while this matcher tracks none.
+        """
         market, record = self._market, try_decode(moved_orders.decode_moved_orders, payload)
         if isinstance(record, PositionsMoved) and market.positions.since is not None:
             market.positions.changed[record.symbol] = None

@@ -38,11 +38,15 @@ class MassRequestHandler:
         self._tape.write_mass_response(source, request, len(orders), reject)
 
     def on_status(self, source: OrderSource, request: MassStatusRequest, scope: OrdersInScope | None = None) -> None:
-        """List the selected orders within `scope`, or reject the request. It consumes no ClOrdID."""
+        """Report the status of each order that the request selects, or reject the request.
+
+        If the argument `scope` is given, leave out the orders that it does not include. Unlike a mass cancel, a status
+        request does not mark its ID as a used ClOrdID.
+        """
         quotas, payer, now = self._market.quotas, request.payer or source.participant, self._tape.now
         reject = self._validate(source, request)
-        # Exempt the order list that is sent at Logon from the quota, because the member cannot retry it. The gateway
-        # limits the rate of these lists instead.
+        # At Logon, the gateway can request the status of the live orders for the member. The member cannot retry that
+        # request, so the quota never rejects it. The gateway limits the rate of such requests instead.
         if reject is None and request.scope != MassScope.AT_LOGON:
             reject = quotas.admit(payer, Work.LISTS, 1, now)
         orders = []

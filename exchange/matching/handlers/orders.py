@@ -100,7 +100,7 @@ class OrdersInScope(NamedTuple):
 
 
 class OrderHandler:
-    """Validates the requests that enter, change or ask about one order.
+    """Validates and carries out the requests that enter, change or ask about one order.
 
     Several methods share these parameters:
 
@@ -171,7 +171,7 @@ class OrderHandler:
             self._stops.run(instrument)
 
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
-        """Cancel an order, or reject the request. A cancel is never late or stale."""
+        """Cancel an order, or reject the request. A cancel is never rejected as late or stale."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
         if target is None:
             request, target = _follow_rejected_replace(source.ids, request)
@@ -216,10 +216,12 @@ class OrderHandler:
             self._reject_change(source, request, target, obstacle, parked)
 
     def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
-        """Retry a participant's parked stops and requests, oldest first, until one still has to wait.
+        """Retry a participant's parked stops, and then its parked requests.
 
-        If the ledger has sent a `block`, the requests that it covers are rejected. In safe mode, all requests are
-        rejected.
+        Each of the two queues is retried oldest first, until an entry still has to wait.
+
+        `block` is given if the ledger has blocked the participant's account. The parked requests that it covers are
+        then rejected. In safe mode, or if the budgets are suspended, all parked requests are rejected.
         """
         self._stops.release(participant, credit)
         ids = self._market.participants[participant]
@@ -242,7 +244,10 @@ class OrderHandler:
                 return
 
     def on_invalid(self, source: OrderSource, request: InvalidOrder | InvalidRequest, stale: bool = False) -> None:
-        """Reject a request with the gateway's reason, unless a reason of higher precedence applies."""
+        """Reject a request with the reason that the gateway found.
+
+        A reason of higher precedence replaces it, unless the gateway did not admit the request.
+        """
         reject = Reject(request.reject_reason, request.detail)
         if reject.reason not in ADMISSION_REJECTS:
             instrument = self._market.instruments.get(request.symbol)
@@ -329,7 +334,7 @@ class OrderHandler:
     def _admit_on_credit(
         self, source: OrderSource, request: NewOrder, order: Order, parked: ParkedRequest | None
     ) -> bool:
-        """Return True if a valid new order has its funds. Otherwise park or reject it."""
+        """Return True if a valid new order has its funds. Otherwise park or reject it, and return False."""
         obstacle = self._credit.check(source.participant, order.attributes, order.position)
         if obstacle is MUST_WAIT:
             parked = parked or self._build_parked(source, request, order.position)
@@ -342,7 +347,10 @@ class OrderHandler:
     def _try_replace(
         self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder | None, position: int
     ) -> Reject | Wait | None:
-        """Execute a cancel/replace that was sequenced at `position`. Otherwise return its reject, or MUST_WAIT."""
+        """Try to execute a cancel/replace that was sequenced at `position`.
+
+        Return None if it was executed, a Reject if it must be rejected, or MUST_WAIT if it must wait for funds.
+        """
         if target is not None:
             request = _drop_repeats(request, target.order.attributes)
         if reject := self._validate_replace(request, target) or _validate_target(request, target, request.account):
@@ -438,8 +446,8 @@ class OrderHandler:
     ) -> None:
         """Reject a cancel or a cancel/replace.
 
-        If a cancel/replace is rejected through no fault of its own, for example as stale, throttled or outside the
-        band, still reduce or cancel its order. refused_replaces.py explains why.
+        A cancel/replace may be rejected through no fault of its own, for example as stale, throttled or outside the
+        band. It may then still reduce or cancel its order. refused_replaces.py explains when and why.
         """
         ids = source.ids
         # A replace with a duplicate ClOrdID must leave its order unchanged. Look the ClOrdID up here, because a request
@@ -463,7 +471,8 @@ class OrderHandler:
     def _is_refusal(self, reject: Reject, request: ReplaceOrder | InvalidReplace, target: ResolvedOrder) -> bool:
         """Return whether a cancel/replace was rejected through no fault of its own.
 
-        That is so if the reason is the venue's load, the market's state or a limit.
+        That is always so if the reason is a delay or the venue's load. If the reason is the market's state or a limit,
+        the replace must also be valid in itself, and the rule `refuses_replace_for_state` must apply.
         """
         category = REJECT_CATEGORIES[reject.reason]
         if category is not RejectCategory.STATE:
@@ -532,10 +541,13 @@ def _find_target(ids: ClOrdIds | None, request: ChangeRequest) -> ResolvedOrder 
 
 
 def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_Change, ResolvedOrder | None]:
-    """Find the order of a request whose OrigClOrdID is the ClOrdID of a rejected cancel/replace.
+    """Find the order that a request means if its OrigClOrdID is the ClOrdID of a rejected cancel/replace.
 
-    Return the request with the order's OrderID filled in, and the order. A member may refer to its latest replace
-    before it knows that this was rejected (FIX 4.4 vol. 4, order state change matrices).
+    A member may refer to its latest replace before it learns of the reject (FIX 4.4 vol. 4, order state change
+    matrices).
+
+    Return the request with the order's OrderID filled in, and the order. If the request has an OrderID already, or
+    names no rejected replace, return the unchanged request and None.
     """
     position = None if ids is None else ids.rejected_replaces.get(request.orig_cl_ord_id)
     if position is None or request.order_position is not None:
@@ -609,11 +621,12 @@ def _accept_change(source: OrderSource, request: ChangeRequest, order: Order) ->
 
 
 def _drop_repeats(request: ReplaceOrder, current: OrderAttributes) -> ReplaceOrder:
-    """Return a cancel/replace without the values that only repeat those of its order.
+    """Return a cancel/replace without the quantity, time in force and options that only repeat its order's.
 
-    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions. A
-    client may also state an equivalent order type, such as limit for a market-to-limit order. That is changed to the
-    order's own type.
+    Clients resend the whole order to change one field, and the other fields must not be checked as new instructions.
+
+    A client may also state an equivalent order type: limit for a market-to-limit order, or the original type of a
+    triggered stop. The result then has the order's current type instead.
     """
     order_type, named, kept = request.order_type, request.options, current.options or NO_OPTIONS
     is_original_type = kept.stop_price and order_type == _TYPES_BEFORE_TRIGGER.get(current.order_type)
@@ -656,8 +669,8 @@ def _is_stale(poss_dup: PossDupRequest, now: UtcNs, canceled_at: UtcNs) -> bool:
     """Return whether a request was first sent too long ago, or before a cancel on disconnect.
 
     An old request must not execute when a FIX engine resends it automatically: the market may have moved, or the member
-    may consider its orders canceled. A request's age is measured on the member's clock alone, which set both timestamps
-    (FIX 4.4 vol. 2, OrigSendingTime).
+    may consider its orders canceled. A request's age is its SendingTime minus its OrigSendingTime, so it depends only
+    on the member's clock (FIX 4.4 vol. 2, OrigSendingTime).
 
     `canceled_at` is the time of the session's last cancel on disconnect, or 0. `now` is the sequencing time, used to
     correct for a member clock that runs ahead of the venue's.

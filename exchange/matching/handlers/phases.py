@@ -147,7 +147,10 @@ class PhaseHandler:
         market.next_deadline = market.find_next_deadline(now)
 
     def _apply_due_changes(self, now: UtcNs) -> None:
-        """Apply the transition that is due, or else end the auctions whose time limit has passed."""
+        """Apply the scheduled transition if one is due. Then end the auctions whose time limit has passed.
+
+        In safe mode, the transition is only noted as missed, and no auction ends.
+        """
         market = self._market
         if market.schedule is not None and market.schedule.period.end <= now:
             schedule = market.schedule.hours
@@ -186,7 +189,7 @@ class PhaseHandler:
             outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
             if must_extend and extend_auction(self._market, instrument, phase, self._tape):
-                self._stops.run(instrument)  # add any triggered stops that waited through a halt to the auction
+                self._stops.run(instrument)  # triggered stops that waited through a halt now join the auction
                 return
             uncross(self._market, instrument, outcome, self._live, self._executor)
             price = None if outcome is None else outcome.price

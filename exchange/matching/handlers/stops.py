@@ -26,7 +26,10 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.trade_tape import CancelReason
 
 MAX_STOPS_PER_RECORD = 1_000
-"""The maximum number of triggered stops that one input record executes. The rest stay queued."""
+"""The most triggered stops that one input record may execute or park. The rest stay queued.
+
+A slow stop counts as several: see SCANNING_STOP_WEIGHT.
+"""
 
 SCANNING_STOP_WEIGHT = 20
 """The weight of a slow stop in MAX_STOPS_PER_RECORD, where an ordinary stop counts as 1.
@@ -56,7 +59,11 @@ class StopHandler:
         """
 
     def run(self, instrument: TradedInstrument) -> None:
-        """Execute the triggered stops in order, including those that they trigger. In an auction, they join it."""
+        """Execute the triggered stops in order, including any further stops that their trades trigger.
+
+        In an auction, the stops join the auction. They stay queued in a halt, a close or safe mode, and once the input
+        record has used up MAX_STOPS_PER_RECORD.
+        """
         if (instrument.phase is not _CONTINUOUS and instrument.auction is None) or self._market.is_in_safe_mode:
             return
         while self._may_execute() and (order := instrument.waiting.triggered.first()) is not None:
@@ -87,10 +94,13 @@ class StopHandler:
                 self._live.cancel(order, CancelReason.STOP_OUTSIDE_BAND, ends_event=True)
 
     def release(self, participant: str, credit: Credit) -> None:
-        """Execute a participant's parked stops, oldest first, until one still has to wait.
+        """Execute a participant's parked stops, oldest first, until one still has to wait for funds.
 
         A stop that has waited too long buys what its budget covers. That protects the member better than a cancel
         would.
+
+        A stop returns to the queue of triggered stops if no stop can execute now. That is so outside continuous
+        trading, in safe mode, and once the input record has used up MAX_STOPS_PER_RECORD.
         """
         while credit.parked_stops:
             position, parked = next(iter(credit.parked_stops.items()))
@@ -107,7 +117,7 @@ class StopHandler:
             self.run(instrument)
 
     def _park(self, instrument: TradedInstrument, order: Order) -> None:
-        self._executed += 1  # count it as executed, because searching the book for its cost took as long
+        self._executed += 1  # count it as executed: finding its cost in the book is as slow as executing it
         self._live.move(order, instrument.waiting.parked_stops)
         parked_stops = self._market.credit[order.participant].parked_stops
         parked_stops[order.position] = ParkedStop(self._tape.cause, self._tape.now)
@@ -134,8 +144,10 @@ class StopHandler:
 def _is_checked_by_band(instrument: TradedInstrument) -> bool:
     """Return whether the band applies to the limit price of a triggered stop.
 
-    It does not apply in an auction or after a halt. The price may then have jumped by any amount, and the stop must
-    still be able to trade.
+    It does not apply in an auction, or while the band is wide, as after a halt. The price may then have jumped by any
+    amount, and the stop must still be able to trade.
+
+    Outside an auction, a wide band does apply while it is centered on an operator's price that awaits confirmation.
     """
     has_operator_price = instrument.reference.confirmation is AWAITED
     return instrument.auction is None and (has_operator_price or instrument.band.state is not WIDE)
@@ -144,7 +156,8 @@ def _is_checked_by_band(instrument: TradedInstrument) -> bool:
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:
     """Return whether executing a stop may involve a search of the book for self-trades.
 
-    With self-trade prevention, that search precedes a FOK or MinQty order, and the start of a volatility auction.
+    Only an order with self-trade prevention needs that search. It is made before a FOK or MinQty order trades, and
+    before an order starts a volatility auction.
     """
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
     looks_ahead = find_minimum(order.attributes) > 0 or may_interrupt

@@ -36,9 +36,9 @@ NAME_PATTERN = "[A-Za-z0-9][A-Za-z0-9_.:-]{0,63}"
 """The pattern of a name that a submitter may create. It does not apply to the names of participants and symbols."""
 
 ASSET_PATTERN = f"{NAME_PATTERN}|{SYMBOL_PATTERN}"
-"""The pattern of an asset that a submitter may define.
+"""The pattern of an asset name that a submitter may define.
 
-It also allows any symbol, so that an instrument's asset can be defined before the instrument is listed.
+Besides NAME_PATTERN it allows any symbol, so that an instrument's asset can be defined before the instrument is listed.
 """
 
 UNIX_USERS = "user:"

@@ -43,7 +43,7 @@ class RemoveFunction(Payload, frozen=True, tag=Kind.REMOVE_FUNCTION.value):
 
 
 class CallFunction(Payload, frozen=True, tag=Kind.CALL_FUNCTION.value):
-    """Calls the current version of a function, which refers to `accounts` and `assets` by index."""
+    """Calls the current version of a function. The function refers to `accounts` and `assets` by index."""
 
     name: Text
     accounts: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MAX_ARGUMENTS)] = ()
@@ -65,9 +65,10 @@ class OpenAccount(Payload, frozen=True, tag=Kind.OPEN_ACCOUNT.value):
 
 
 class FreezeAccount(Payload, frozen=True, tag=Kind.FREEZE_ACCOUNT.value):
-    """Freezes an account. Later submissions that would move its funds are rejected, but its trades are still booked.
+    """Freezes an account.
 
-    From the rules of release 1.2 on, it can still receive deposits.
+    Later submissions that would move funds into or out of the account are rejected, unless they are Forced debits. Its
+    trades are still booked. From the rules of release 1.2 on, deposits are allowed too.
     """
 
     account: Text
@@ -96,7 +97,7 @@ class Withdrawal(Payload, frozen=True, tag=Kind.WITHDRAWAL.value):
 
 
 class Transfer(Payload, frozen=True, tag=Kind.TRANSFER.value):
-    """Moves an amount from the available balance of `source` to `target`."""
+    """Moves an amount from `source` to `target`. It is taken from the available balance."""
 
     source: Text
     target: Text
@@ -105,7 +106,7 @@ class Transfer(Payload, frozen=True, tag=Kind.TRANSFER.value):
 
 
 class PlaceHold(Payload, frozen=True, tag=Kind.PLACE_HOLD.value):
-    """Reserves an amount of `source` for a later transfer to `target`, under the name `hold`.
+    """Reserves funds of the account `source` for a later transfer to `target`. `hold` is the new hold's name.
 
     The hold expires `timeout_s` seconds after this record's sequencing time. 0 means never.
     """
@@ -119,7 +120,7 @@ class PlaceHold(Payload, frozen=True, tag=Kind.PLACE_HOLD.value):
 
 
 class PostHold(Payload, frozen=True, tag=Kind.POST_HOLD.value):
-    """Transfers `amount` of a hold, or all of it if None, and releases the rest.
+    """Transfers `amount` from a hold to its target, and releases the rest. If `amount` is None, all is transferred.
 
     `asset` names the asset in whose minor units the amount is given. If present, it must be the hold's asset.
     """
@@ -136,7 +137,7 @@ class ReleaseHold(Payload, frozen=True, tag=Kind.RELEASE_HOLD.value):
 
 
 class Leg(NamedTuple):
-    """An entry of a transaction to be reversed, without its resulting balance."""
+    """One entry of the transaction that a Reversal undoes. Unlike an Entry, it does not have the resulting balance."""
 
     account: Text
     asset: Text
@@ -146,9 +147,10 @@ class Leg(NamedTuple):
 class Reversal(Payload, frozen=True, tag=Kind.REVERSAL.value):
     """Books the opposite of an earlier transaction. A transaction can be reversed only once.
 
-    `transaction` is the id of the original, and `legs` are its entries. The transactor keeps no history, so the ledger
-    service reads the original from the log and fills in `legs` (see `Transaction.reversal`). `legs` is empty if the
-    original cannot be reversed. To recognize a retry, deduplication compares only `transaction`, and ignores `legs`.
+    `transaction` is the id of the original, and `legs` are its entries with a nonzero amount. The transactor keeps no
+    history, so the ledger service reads the original from the log and fills in `legs` (see `Transaction.reversal`).
+    `legs` is empty if the original cannot be reversed. To recognize a retry, deduplication compares only `transaction`,
+    and ignores `legs`.
     """
 
     transaction: Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -223,7 +225,7 @@ NO_OPTIONS = SubmissionOptions()
 
 
 class SubmissionWithOptions(Submission, frozen=True, tag=Kind.SUBMISSION_WITH_OPTIONS.value):
-    """A Submission with optional settings. It is written only from the rules of release 1.1 on."""
+    """A Submission with optional settings. It is written only under the rules of release 1.1 or later."""
 
     options: SubmissionOptions = NO_OPTIONS
 
@@ -236,8 +238,8 @@ def read_options(submission: Submission) -> SubmissionOptions:
 LedgerRefdata = DefineAsset | LimitSet | ParticipantSet | InstrumentSet
 """A record of the clearing partition's `refdata` stream.
 
-The stream has an InstrumentSet only for the instruments that are cash-settled. A LimitSet names a field of
-LedgerLimits, `remembered_trades` or `rules`.
+The stream has an InstrumentSet only for the instruments that are cash-settled. The name in a LimitSet is
+`remembered_trades`, `rules`, or a field of LedgerLimits.
 """
 
 decode_submission: Callable[[bytes], Submission] = msgspec.msgpack.Decoder(Submission | SubmissionWithOptions).decode

@@ -52,12 +52,12 @@ class TradeExecuted(Payload, frozen=True, tag=Kind.TRADE_EXECUTED.value):
 
     @property
     def exact_quantity(self) -> int:
-        """The quantity of `base` that the seller delivers, as an exact amount."""
+        """The quantity of `base` that the seller delivers, as an exact amount (units of 10**-36)."""
         return to_exact(int(self.quantity), self.quantity_decimals)
 
     @property
     def exact_cash(self) -> int:
-        """The amount of `quote` that the buyer pays, as an exact amount."""
+        """The price times the quantity, in `quote` and without fees, as an exact amount (units of 10**-36)."""
         return to_exact(int(self.price) * int(self.quantity), self.price_decimals + self.quantity_decimals)
 
 
@@ -87,7 +87,10 @@ class SettleContract(Payload, frozen=True, tag=Kind.SETTLE_CONTRACT.value):
 
 
 class ConvertPositions(Payload, frozen=True, tag=Kind.CONVERT_POSITIONS.value):
-    """The operation of a transaction that converts some of the positions in a settled contract to cash."""
+    """The operation of a transaction that converts positions in a settled contract to cash.
+
+    One contract may need several such transactions.
+    """
 
     asset: str
 
@@ -108,7 +111,8 @@ class Contract(Payload, frozen=True, tag=Kind.CONTRACT.value):
 class MaxPriceSet(Payload, frozen=True, tag=Kind.MAX_PRICE_SET.value):
     """An effect: the contract `asset` is collateralized.
 
-    `payout` is the most that one minor unit of the contract can pay at settlement, as an exact amount.
+    `payout` is the most that one minor unit of the contract can pay at settlement. It is an exact amount (units of
+    10**-36).
     """
 
     asset: str
@@ -116,10 +120,10 @@ class MaxPriceSet(Payload, frozen=True, tag=Kind.MAX_PRICE_SET.value):
 
 
 class Remainder(Payload, frozen=True, tag=Kind.REMAINDER.value):
-    """An effect: sets the fraction of a minor unit by which an account's exact balance exceeds its booked balance.
+    """An effect: sets an account's remainder in an asset, which is less than one minor unit.
 
-    A trade can be worth a fraction of a minor unit. The ledger rounds the balance down, and carries the fraction
-    forward to the next trade. `amount` is that fraction, as an exact amount.
+    A trade can be worth a fraction of a minor unit. The ledger rounds the balance down, and carries the remainder
+    forward to the next trade. `amount` is that remainder, as an exact amount (units of 10**-36).
     """
 
     account: str

@@ -39,7 +39,7 @@ from exchange.records.trading.ids import format_trade_id
 from exchange.runtime.times import UtcNs
 
 OWN_SOURCE = "transactor"
-"""The `source` of a transaction that has no input record, because it adjusts budgets or converts positions.
+"""The `source` of the transactions that adjust budgets or convert positions. They have no input record of their own.
 
 Such a transaction's `source_position` is the partition position of the record that the transactor was processing at the
 time.
@@ -54,8 +54,8 @@ MAX_TRANSACTION_BYTES = 128 * 1024
 class Status(IntEnum):
     """Whether a transaction took effect and, if not, why.
 
-    If several statuses apply to a built-in operation, the first in this class is reported. A chain has the status of
-    its first rejected operation. A function call has the status of the first failure that occurs.
+    If several statuses apply to a built-in operation, the one listed first in this class is reported. A chain has the
+    status of its first rejected operation. A function call has the status of the first failure that occurs.
     """
 
     OK = 0
@@ -74,7 +74,7 @@ class Status(IntEnum):
     """The operator quarantined the input record."""
 
     INVALID_NAME = 10
-    """The name of a new account, asset, hold or function is not allowed, or a limit is unknown."""
+    """The name of a new account, asset, hold or function is not allowed, or a LimitSet names an unknown limit."""
     INVALID_AMOUNT = 11
     """The amount is not between 1 and 2**127 - 1 minor units."""
     RESERVED = 12
@@ -86,7 +86,7 @@ class Status(IntEnum):
     ASSET_EXISTS = 17
     """The asset is already defined with another scale."""
     CONTRACT_ASSET = 18
-    """The asset is a cash-settled contract, which only trades move."""
+    """The asset is a cash-settled contract. Only trades and its settlement may change positions in it."""
 
     HOLD_EXISTS = 20
     """An open or recently closed hold has this name."""
@@ -100,7 +100,7 @@ class Status(IntEnum):
 
     UNKNOWN_TRANSACTION = 30
     NOT_REVERSIBLE = 31
-    """The transaction to reverse moved no funds, or is a trade.
+    """The transaction to reverse moved no funds, or is a trade or a conversion of positions.
 
     A forced reversal also gets this status if the transaction is not a deposit.
     """
@@ -161,7 +161,10 @@ class ValueSet(Payload, frozen=True, tag=Kind.VALUE_SET.value):
 
 
 class FunctionRun(NamedTuple):
-    """A function that ran in a transaction. `code` is the status that it returned, or 0 if it was aborted."""
+    """A function that ran in a transaction.
+
+    `code` is the status that it returned. It is also 0 if the function did not return, for example after a trap.
+    """
 
     name: str
     version: int
@@ -205,7 +208,10 @@ class FreezeChanged(Payload, frozen=True, tag=Kind.FREEZE_CHANGED.value):
 
 
 class Hold(Payload, frozen=True, tag=Kind.HOLD.value):
-    """A hold was placed. It expires `timeout_s` seconds later, at `expires_at` in nanoseconds UTC. 0 means never."""
+    """A hold was placed.
+
+    It expires `timeout_s` seconds later, at `expires_at` in nanoseconds UTC. Both are 0 if it never expires.
+    """
 
     name: str
     source: str
@@ -264,7 +270,7 @@ class Alert(NamedTuple):
 
 
 class Details(Options, frozen=True):
-    """The optional parts of a transaction. A successful transfer has none.
+    """The optional parts of a transaction. A successful transfer usually has none.
 
     - `effects`: applied in order, before the entries.
     - `functions`: the WebAssembly functions that ran, even if the transaction was rejected.
@@ -341,7 +347,7 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     @property
     def has_shared_reference(self) -> bool:
-        """Whether the transaction's reference is in the shared set, which the Unix users and some tokens use."""
+        """Whether the transaction's reference is in the set of references that all Unix users and some tokens share."""
         return bool(self.reference) and (self.details.shared or self.submitter.startswith(UNIX_USERS))
 
     def is_fee(self, index: int) -> bool:

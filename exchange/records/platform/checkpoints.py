@@ -43,7 +43,7 @@ class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
     They are followed by a table of contents, which starts at `contents_position` and is `contents_pieces` records long.
 
     `digest` is the SHA-256 of the parts' names and digests, so equal states have equal digests. From release 1.3 on,
-    `outputs` may list only the first 16 output streams. The ends of the other output streams are then in the snapshot.
+    `outputs` lists at most 16 output streams. The ends of any further output streams are in the snapshot.
     """
 
     decoder: str

@@ -14,7 +14,10 @@ STREAM = "operator"
 
 
 class PositionQuarantined(Payload, frozen=True, tag=Kind.POSITION_QUARANTINED.value):
-    """Tells the decoders of kind `decoder` to reject the poison record at `position` of `partition` unprocessed."""
+    """Tells decoders to reject a poison record without processing it.
+
+    The record is at `position` of `partition`. Only the decoders of kind `decoder` are affected.
+    """
 
     decoder: str
     partition: str
@@ -46,10 +49,11 @@ class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
 
 
 class FirstReleaseRetired(Payload, frozen=True, tag=Kind.FIRST_RELEASE_RETIRED.value):
-    """Stops release 1.0 from running or activating a decoder, because that release cannot decode this record.
+    """Stops release 1.0 from running or activating a decoder.
 
-    The record has no other effect. Later releases do not need one like it, because they check the venue's rules before
-    an activation (decision 157).
+    This works because release 1.0 cannot decode the record, and an unknown command is an error. The record has no other
+    effect. Later releases do not need one like it, because they check the venue's rules before an activation (decision
+    157).
     """
 
     who: str

@@ -50,7 +50,7 @@ class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
 class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
     """Tells the readers of a symbol, user or clearing partition that records were lost (decision 85).
 
-    The records below position `first` survived. `intact_until` is the sequencing time up to which they reach, or 0 if
+    The records below position `first` survived. They cover the sequencing times up to `intact_until`, which is 0 if
     nothing survived. Any ID that the lost records may have used is below `next_id`.
     """
 
@@ -79,12 +79,14 @@ def list_loss_records(partition: str, lost: RecordsLost) -> list[Payload]:
 def select_cursor_losses(payloads: Iterable[bytes]) -> list[RecordsLost]:
     """Return the losses in a user partition's LOSS_STREAM that invalidate earlier API cursors, oldest first.
 
-    An API cursor contains the latest loss at the time when the cursor was issued. If another loss has happened since,
+    An API cursor identifies the latest loss at the time when the cursor was issued. If another loss has happened since,
     the cursor is rejected.
 
-    The cursors of release 1.2 contain no loss. If a loss from that release counted, an upgrade would invalidate even
-    the cursors that were issued after that loss. To tell such losses apart, later releases write a LossAccepted after
-    each RecordsLost. Only a RecordsLost with this marker counts (decision 85).
+    Losses that release 1.2 recorded are left out. That release's cursors identify no loss, so they all look older than
+    any loss. Counting its losses would thus invalidate even the cursors that it issued after them.
+
+    Later releases mark their losses by writing a LossAccepted after each RecordsLost. Only a RecordsLost with this
+    marker is returned (decision 85).
     """
     pairs = pairwise(map(_decode_loss_record, payloads))
     return [lost for lost, following in pairs if isinstance(lost, RecordsLost) and isinstance(following, LossAccepted)]

@@ -17,8 +17,9 @@ STREAMS = "passwords/"
 class PasswordSet(Payload, frozen=True, tag=Kind.PASSWORD_SET.value):
     """Changes a FIX session's password. `password_hash` is an argon2 hash.
 
-    `replaces` is a fingerprint of the operator's password for the session, which this record overrides. If the operator
-    later sets a different password with a SessionSet, the fingerprint stops matching, and this record is ignored.
+    This record overrides the password that the operator has set for the session. `replaces` is a fingerprint of that
+    password. If the operator later sets a different one with a SessionSet, the fingerprint stops matching, and this
+    record is ignored.
     """
 
     session: str

@@ -16,8 +16,8 @@ STREAMS = "projection/"
 class ProjectionEntry(NamedTuple):
     """A `[projection.NAME]` config table: the input partition, the output partition and the filter.
 
-    `key` is `instrument`, `fills_of` (a participant), `account` or `records` (a kind name such as `trade`), and `value`
-    is the value to match.
+    `key` selects the filter: `instrument`, `fills_of`, `account` or `records`. `value` is what that filter matches: a
+    symbol, a participant, an account, or a kind name such as `trade`.
     """
 
     partition: str

@@ -32,7 +32,7 @@ class StateChangeReason(IntEnum):
     RESUMED = 3
     """The session partition started a new epoch, and the gateway republished the lost records."""
     YIELDED = 4
-    """The gateway released the session. If the journal ends with this record, it lists every message that was sent."""
+    """The gateway released the session. A journal that ends with this record lists every message that was sent."""
     UPDATED = 5
     """A periodic or routine update, with no change of owner and no reset."""
     JUMPED = 6
@@ -49,7 +49,8 @@ class JournalRange(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     """The complete state of a session.
 
-    - `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
+    - `partition_epoch`: the session partition's epoch in which the journal was known to list every sent message. If a
+      later epoch has begun, a crash may have lost the end of the journal.
     - `last_application`: the MsgSeqNum of the last outbound application message.
     - `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are durable in their partitions.
     - `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
@@ -61,9 +62,9 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
     - `poss_resend_below_cause`: a position for each symbol partition. Reports whose cause is below it carry
       PossResend(97)=Y too.
     - `requeued_range`: the journal records whose stored messages must be sent again under new sequence numbers.
-    - `applied_resets`: the sequence resets that have been applied. Each cause of resets, such as the schedule, numbers
-      its own resets. The value for a cause is its last applied number plus one. See `Resets` in
-      gateway/sessions/journal.py.
+    - `applied_resets`: the sequence resets that have been applied. Each source of resets, such as the schedule, numbers
+      its own resets. The value for a source is its last applied number plus one. See `Resets` in
+      gateway/sessions/journal.py. That module also stores two entries here that are not resets.
     - `announced_resets`: the resets for which the member has been logged out. The next owner applies them even if they
       are not yet due by its own clock.
     - `old_logons_from`: normally 0. After the venue has reset the sequence numbers, it is nonzero until the member uses
@@ -134,7 +135,7 @@ class StoredRun(msgspec.Struct, array_like=True, frozen=True, gc=False, tag=2):
 
 
 Run = AdministrativeRun | ReportRun | StoredRun
-"""`count` messages with consecutive outbound sequence numbers."""
+"""A run of messages with consecutive outbound sequence numbers. Each type has `count`, the number of messages."""
 
 
 class MessagesSent(Payload, frozen=True, tag=Kind.MESSAGES_SENT.value):

@@ -41,9 +41,9 @@ def find_required_rules(key: Key, value: object) -> Rules:
 
 
 def check_additions(path: str, entity: Table, rules: Rules) -> Iterator[Problem]:
-    """Yield a conflict for each value that `rules` do not allow yet.
+    """Yield a Problem for each value of the entity that `rules` do not allow yet.
 
-    `path` names the entity in the message, such as `participant[ACME]`.
+    Each Problem has `is_conflict` set. `path` names the entity in the message, such as `participant[ACME]`.
     """
     if rules == LATEST_RULES:
         return

@@ -1,8 +1,8 @@
 """An instrument's price band and the end time of its auction, as the tape and market data state them (decision 277).
 
-The ordinary band moves with every trade. To avoid a record for each move, a Band contains the width that the band keeps
-around the last trade price. The matcher and the readers of its records each compute the new limits from that width,
-with the same function.
+The ordinary band moves with every trade, but no record is written for such a move. Instead, a Band contains the band's
+width around the last trade price. The matcher computes the new limits from that width, and the readers of its records
+do the same, with the same function.
 """
 
 from enum import IntEnum
@@ -52,14 +52,20 @@ class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknow
 
 
 class AuctionEnd(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """When an auction with a time limit is due to end. If `is_extended` is set, it cannot be extended again."""
+    """The time at which an auction with a time limit is due to end.
+
+    `is_extended` means that the auction has been extended once, and cannot be extended again.
+    """
 
     time: UtcNs
     is_extended: bool
 
 
 def find_limits(center: int, width_bps: int, factor: int = 1) -> tuple[int, int]:
-    """Return the prices that are `factor` times `width_bps` below and above `center`. All prices are in ticks."""
+    """Return the lowest and the highest price of a band around `center`. All prices are in ticks.
+
+    The band extends `factor` times `width_bps` to each side. The results are limited to the range from 1 to MAX_INT.
+    """
     width = center * width_bps // BASIS_POINTS or 1  # at least one tick, so that a low price can move
     lowest, highest = center - factor * width, center + factor * width
     return lowest if lowest > 1 else 1, highest if highest < MAX_INT else MAX_INT

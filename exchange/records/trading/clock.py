@@ -1,7 +1,7 @@
 """The `clock` stream, and the `heartbeat` stream in which a matcher acknowledges each tick.
 
 Tick k is at stream position k and has an empty payload (architecture, time and reference data). An idle matcher writes
-nothing to the tape, so readers need its heartbeats to tell that it is not stalled.
+nothing to the tape. Its heartbeats let readers tell an idle matcher from a stalled one.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,7 @@ STREAM = "clock"
 TICK_PAYLOAD = b""
 
 BASE_TICK_MS = 100
-"""The length of a *base tick*, the unit in which records and snapshots state durations.
+"""The length of a *base tick*, the unit of the durations that are counted in ticks, such as `grace_ticks`.
 
 It is also the tick interval of a partition whose reference data does not set one.
 """

@@ -1,7 +1,7 @@
 """Records of pre-trade credit (docs/internals/credit.md).
 
-A budget is the amount of one asset that a participant may spend in one symbol partition. Budgets are exact amounts (see
-exchange.records.amounts), so the matcher never has to round.
+A budget is the amount of one asset that a participant may spend in one symbol partition. Budgets are *exact amounts*:
+integers in units of 10**-36 (see exchange.records.amounts). The matcher therefore never has to round them.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
 
 _Name = Annotated[str, msgspec.Meta(max_length=32)]
-"""A participant, an asset of an instrument, or a symbol partition."""
+"""The name of a participant, of an instrument's asset, or of a symbol partition."""
 _SignedText = Annotated[str, msgspec.Meta(pattern=r"\A-?[0-9]{1,150}(\.[0-9]{1,18})?\Z")]
 
 CREDIT = "credit"
@@ -41,8 +41,8 @@ class BudgetRequested(CreditRecord, frozen=True, tag=Kind.BUDGET_REQUESTED.value
 class BudgetReturned(CreditRecord, frozen=True, tag=Kind.BUDGET_RETURNED.value):
     """The matcher returns `amount` of a budget to the ledger. `reserved` is what open orders still need.
 
-    `recall` identifies the RecallBudget that this record answers. It is 0 if there was no recall: the matcher also
-    sends this record after a close-out, and to report a change of `reserved`. `amount` may be 0.
+    `recall` identifies the RecallBudget that this record answers, or is 0 if there was no recall. The matcher sends the
+    record without a recall after a close-out, and when it reports a change of `reserved`. `amount` may be 0.
     """
 
     amount: WideAmount
@@ -59,8 +59,9 @@ class BudgetsClosed(Payload, frozen=True, tag=Kind.BUDGETS_CLOSED.value):
 class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.value):
     """The matcher reports an account's net position in the contract `asset`, as the matcher has counted it.
 
-    `position` is an exact amount. The matcher sends this record after the contract has moved from another partition,
-    and after a reset of the budgets. At other times, the ledger can derive the position from the trades.
+    `position` is in units of 10**-36, like a budget. The matcher sends this record after the contract has moved from
+    another partition, and after a reset of the budgets. At other times, the ledger can derive the position from the
+    trades.
     """
 
     position: WideAmount
@@ -69,8 +70,9 @@ class PositionReported(CreditRecord, frozen=True, tag=Kind.POSITION_REPORTED.val
 class GrantBudget(CreditRecord, frozen=True, tag=Kind.GRANT_BUDGET.value):
     """An effect: adds `amount` to the budget in `partition`, in response to the BudgetRequested `request`.
 
-    The amount is never negative. `is_short` means that the account has no further free funds, not even in other
-    partitions. `scale` is the asset's number of decimal places, which the matcher needs for the text of a reject.
+    The amount is never negative. `is_short` means that this grant is all that the ledger could give, even after
+    recalling the account's unused budgets from other partitions. `scale` is the asset's number of decimal places, which
+    the matcher needs for the text of a reject.
     """
 
     partition: _Name
@@ -115,13 +117,13 @@ class BlockOrders(Payload, frozen=True, tag=Kind.BLOCK_ORDERS.value):
 
 
 class BlockAccount(Payload, frozen=True, tag=Kind.BLOCK_ACCOUNT.value):
-    """The operation of a transaction that tells the matchers to cancel the orders of a newly blocked account."""
+    """A ledger operation that tells the matchers to cancel the orders of a newly blocked account."""
 
     account: _Name
 
 
 class AdjustBudgets(CreditRecord, frozen=True, tag=Kind.ADJUST_BUDGETS.value):
-    """The operation of a transaction in which the transactor grants, revokes or recalls budgets."""
+    """A ledger operation with which the transactor grants, revokes or recalls budgets."""
 
 
 class BudgetChanged(CreditRecord, frozen=True, tag=Kind.BUDGET_CHANGED.value):

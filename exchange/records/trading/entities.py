@@ -42,10 +42,11 @@ DISPLAY_NAME_CHARACTERS = 40
 """The maximum length of a display name, in Unicode code points."""
 
 MAX_SETTLEMENT_DELAY_S = 30 * DAY_S
-"""The longest time from the announcement of a result to its payment."""
+"""The longest delay that may be set between the announcement of a result and its payment."""
 
 # These defaults must be constants, because a record omits any key that has its default value. If the default partition
-# depended on the config, adding a partition could change it, and so move the entities of existing records.
+# depended on the config, adding a partition could change that default. An existing record would then place its entity
+# in another partition.
 DEFAULT_SYMBOL_PARTITION = "sym-1"
 DEFAULT_USER_PARTITION = "user-1"
 DEFAULT_QUOTE_ASSET = "USD"
@@ -231,7 +232,7 @@ class Instrument(Table, frozen=True, kw_only=True):
             yield not_allowed("closes_at", self.closes_at, _MOMENT_TEXT)
 
     def check_quantity(self, key: str, quantity: str, max_lots: int) -> Iterator[Problem]:
-        """Yield a problem for the key `key`, unless `quantity` is 1 to `max_lots` whole lots."""
+        """Yield a problem for `key` if `quantity` is not a whole number of lots between 1 and `max_lots`."""
         mantissa, decimals = parse_decimal(self.lot)
         if mantissa and not 1 <= self.count_lots(quantity) <= max_lots:
             lot, largest = (_format_quantity(lots * mantissa, decimals) for lots in (1, max_lots))
@@ -260,7 +261,7 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     @property
     def protection_ticks(self) -> int | None:
-        """The price protection in ticks, unless it is a percentage."""
+        """The price protection in ticks. None if it is a percentage or is not set."""
         text = self.price_protection
         return None if text is None or text.endswith("%") else _count_steps(text, self.tick)
 
@@ -282,7 +283,7 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     @property
     def max_position_lots(self) -> int | None:
-        """The largest long or short position of a participant, in lots."""
+        """The largest long or short position that a participant may have, in lots."""
         return None if self.max_position is None else self.count_lots(self.max_position)
 
     @property
@@ -302,7 +303,11 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     @property
     def base_asset(self) -> str:
-        """The asset that the seller delivers. The default is the symbol, or BTC for a pair such as BTC/USD."""
+        """The asset that the seller delivers.
+
+        The default is the symbol, or its first part if the symbol is a pair such as BTC/USD. A contract is always its
+        own asset.
+        """
         if self.cash_settled:
             return self.symbol
         return self.base or (pair["base"] if (pair := _PAIR.fullmatch(self.symbol)) else self.symbol)
@@ -506,7 +511,7 @@ class TradingHours(Table, frozen=True, kw_only=True):
 
     @property
     def times(self) -> dict[str, int]:
-        """The times that are set, in seconds after local midnight, by key in the order of the day."""
+        """The start of each phase that is set, in seconds after local midnight. The keys are in chronological order."""
         keys = ("opening_auction", "continuous", "closing_auction", "close")
         return {key: _parse_time_of_day(text) for key in keys if (text := getattr(self, key)) is not None}
 
@@ -566,7 +571,7 @@ class Token(Table, frozen=True, kw_only=True):
 
     @property
     def readable_accounts(self) -> tuple[str, ...] | None:
-        """The ledger accounts to which the token is limited. None for an operator's token."""
+        """The ledger accounts to which the token is limited. None if it has neither `accounts` nor a `participant`."""
         return self.accounts if self.participant is None else (self.participant,)
 
 
@@ -602,7 +607,7 @@ def name_close_out_session(recipient: str) -> str:
 
 
 def find_recipient(session: str) -> str:
-    """Return the CompID that gets an order's reports. It is the order's session name, except for a close-out."""
+    """Return the CompID that gets an order's reports: the order's session name, without any close-out prefix."""
     return session.removeprefix(CLOSE_OUT_SESSIONS)
 
 
@@ -613,7 +618,7 @@ def parse_decimal(text: str) -> tuple[int, int]:
 
 
 def parse_rate(percent: str) -> int:
-    """Convert a fee in percent to a rate with RATE_DECIMALS decimal places."""
+    """Convert a fee in percent to an integer rate with RATE_DECIMALS decimal places: "0.1" becomes 100,000."""
     mantissa, decimals = parse_decimal(percent)
     factor: int = 10 ** (RATE_DECIMALS - 2 - decimals)
     return mantissa * factor
@@ -625,7 +630,7 @@ def _parse_mantissa(text: str) -> int:
 
 
 def _count_steps(text: str, step_text: str) -> int:
-    """Divide two decimals. Return 0 unless the result is a whole number."""
+    """Return `text` divided by `step_text`, both decimal text. Return 0 if the result is not a whole number."""
     (value, decimals), (step, step_decimals) = parse_decimal(text), parse_decimal(step_text)
     if not step:
         return 0
@@ -645,7 +650,7 @@ def _format_quantity(mantissa: int, decimals: int) -> str:
 
 
 def _parse_moment(text: str) -> UtcNs | None:
-    """Convert an RFC 3339 time, rounded down to a microsecond. Return None if there is no such date or time."""
+    """Parse an RFC 3339 time, and round it down to a microsecond. Return None if it is malformed or does not exist."""
     if (match := _MOMENT.fullmatch(text)) is None:
         return None
     day, time_of_day, fraction, sign, offset = match.groups("0")

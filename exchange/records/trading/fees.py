@@ -49,7 +49,7 @@ def compute_fee(rate: int | SymmetricRate, price: int, lots: int, units: Units, 
 
 
 def apply_rate(rate: int | SymmetricRate, price: int, lots: int, units: Units, decimals: int = EXACT_DECIMALS) -> int:
-    """Return the amount of a fee with `decimals` places, rounded towards zero."""
+    """Return the fee for `lots` at `price` ticks, as an integer in units of 10**-decimals. Round towards zero."""
     tick, tick_decimals, lot, lot_decimals = units
     dividend = price * tick * lots * lot * EXACT_UNITS[tick_decimals + lot_decimals]
     divisor = _WHOLE * EXACT_UNITS[decimals]

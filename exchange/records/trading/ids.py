@@ -45,13 +45,13 @@ def remove_run_suffix(venue_name: str, identifier: str) -> str:
 
 
 def split_order_id(order_id: str) -> tuple[str, int]:
-    """Return the partition and the position in an OrderID. The position is NO_ORDER if it is malformed."""
+    """Return the partition and the position in an OrderID. For a malformed OrderID, the position is NO_ORDER."""
     partition, _, position = order_id.rpartition("-")
     return partition, int(position) if _ORDER_POSITION.fullmatch(position) else NO_ORDER
 
 
 def split_exec_id(exec_id: str) -> tuple[str, int, int] | None:
-    """Return the partition, the cause and the ordinal in an ExecID; None if it is malformed."""
+    """Return the partition, the cause and the `ordinal` of an ExecID. Return None if the ExecID is malformed."""
     if (match := _EXEC_ID.fullmatch(exec_id)) is None:
         return None
     partition, cause, ordinal = match.groups()
@@ -59,7 +59,7 @@ def split_exec_id(exec_id: str) -> tuple[str, int, int] | None:
 
 
 def split_trade_id(trade_id: str) -> tuple[str, int, int] | None:
-    """Return the partition, the cause and the number in a trade ID; None if it is malformed."""
+    """Return the partition, the cause and the number of a trade ID. Return None if the ID is malformed."""
     if (match := _TRADE_ID.fullmatch(trade_id)) is None:
         return None
     partition, cause, number = match.groups()

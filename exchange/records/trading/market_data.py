@@ -29,7 +29,11 @@ A quantity above 64 bits is stored as digits, like a Notional. Read it with `int
 """
 
 PackedCandle = tuple[int, Notional, Notional, Notional, Notional, Notional, int]
-"""A candle: (start, open, high, low, close, volume, number of trades), in the units of a TradeSummary."""
+"""A candle: (start, open, high, low, close, volume, number of trades).
+
+The prices and the volume are in the `units` of the instrument's TradeSummary. These can differ from the instrument's
+own tick size and lot size.
+"""
 
 
 class InstrumentDefined(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFINED.value):
@@ -86,7 +90,8 @@ class PublicTrade(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
 class BookChanged(Payload, frozen=True, tag=Kind.BOOK_CHANGED.value):
     """The effect of one tape record on a book. `cause` is the position of the matcher's input.
 
-    Unless `ends_event` is set, the event continues until a later BookChanged or a MarketHeartbeat ends it.
+    `ends_event` is set if this record completes its event. Otherwise a later BookChanged or a MarketHeartbeat completes
+    it.
     """
 
     symbol: str
@@ -217,7 +222,7 @@ class TimeSetBack(Payload, frozen=True, tag=Kind.TIME_SET_BACK.value):
 
 
 class MarketHeartbeat(Payload, frozen=True, tag=Kind.MARKET_HEARTBEAT.value):
-    """The stream is complete up to `time`. Written once a second, and to end an event that is still open."""
+    """Says that the stream is complete up to `time`. Written once a second, and also to end an unfinished event."""
 
     time: UtcNs
 

@@ -1,8 +1,8 @@
 """Records of a symbol partition's `moved-orders` stream: the history of an instrument that moves to this partition.
 
 The operator service writes them before it lists the instrument here. The matcher needs the old ClOrdIDs to detect
-duplicates, because a member may resend an order after the move. It needs the old net positions to check new orders
-against them.
+duplicates, because a member may resend an order after the move. The matcher also needs the old net positions, because
+the checks of a new order depend on them.
 
 Unlike `refdata`, the stream is subject to retention.
 """
@@ -21,8 +21,9 @@ STREAM = "moved-orders"
 class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
     """ClOrdIDs that a participant used in the partition `source`.
 
-    `orders` has the ClOrdIDs of orders in the instrument `symbol`. `others` has the ClOrdIDs that belong to no known
-    order, such as those of rejected requests.
+    `orders` has the ClOrdIDs of orders in the instrument `symbol`. It also has those of the orders that an earlier move
+    brought to `source`, because their instrument is not known. `others` has the ClOrdIDs that belong to no known order,
+    such as those of rejected requests.
     """
 
     symbol: str
@@ -35,11 +36,12 @@ class ClOrdIdsMoved(Payload, frozen=True, tag=Kind.CL_ORD_IDS_MOVED.value):
 class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
     """The net positions in `symbol` that participants have built up in the partition `source`.
 
-    `quantities` gives, by participant, the quantity bought minus the quantity sold in `source`, as an exact amount. One
-    record need not list every participant. Each quantity replaces any earlier one for the same source and participant.
+    `quantities` gives, by participant, the quantity bought minus the quantity sold in `source`. The quantities are
+    *exact amounts*: integers in units of 10**-36. One record need not list every participant. Each quantity replaces
+    any earlier one for the same source and participant.
 
-    `is_complete` is false if `source` already listed the instrument under the rules of release 1.0. Matchers did not
-    count positions under those rules, so the trades of that time are missing from the quantities.
+    `is_complete` is false if the instrument was listed in `source` while the rules of release 1.0 applied. Matchers did
+    not count positions under those rules, so the trades of that time are missing from the quantities.
     """
 
     symbol: str

@@ -73,5 +73,5 @@ def name_mailbox(participant: str) -> str:
 
 
 def news_stream(symbol_partition: str, participant: str) -> str:
-    """Return the name of a participant's news stream, or of the public news stream for ALL_PARTICIPANTS."""
+    """Return the name of a participant's news stream. For ALL_PARTICIPANTS, return that of the public news stream."""
     return f"{symbol_partition}/{name_mailbox(participant)}"

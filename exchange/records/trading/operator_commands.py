@@ -26,7 +26,8 @@ Each writer has its own stream, so that an urgent command never waits for anothe
 NEWS_STREAM = f"{EMERGENCY_STREAMS}operator/news"
 """The stream of the operator's news. Despite its prefix, it holds no commands.
 
-NATS servers that were configured by release 1.0 let the operator create streams only under this prefix.
+It has the prefix `emergency/` for compatibility. A NATS server that was configured by release 1.0 lets the operator
+create streams only under that prefix.
 """
 PENDING_STREAM = f"{EMERGENCY_STREAMS}pending"
 """The stream of the commands that were given during an outage.
@@ -39,7 +40,7 @@ _DecimalText = Annotated[str, msgspec.Meta(pattern=DECIMAL_PATTERN)]
 
 
 class InstrumentHalted(Payload, frozen=True, tag=Kind.INSTRUMENT_HALTED.value):
-    """Halts an instrument. No order may enter its book until it is resumed; resting orders may be canceled.
+    """Halts an instrument until it is resumed. No order may enter its book, but members can still cancel their orders.
 
     From the rules of release 1.1 on, market data publishes `why` as the reason for the halt.
     """
@@ -71,10 +72,10 @@ MAX_AUCTION_S = 86_400
 
 
 class PhaseSet(Payload, frozen=True, tag=Kind.PHASE_SET.value):
-    """Sets the phase of the instrument `symbol`, even if it is halted.
+    """Sets the phase of the instrument `symbol`, even if that instrument is halted.
 
-    If `symbol` is None, it sets the phase of all instruments that are not halted. An auction ends after `duration_s`
-    seconds, unless that is 0.
+    If `symbol` is None, the command applies to all instruments that are not halted. `duration_s` is the time limit of
+    an auction, in seconds. 0 means no time limit.
     """
 
     symbol: str | None
@@ -128,9 +129,10 @@ class KillScope(IntEnum):
 
 
 class KillSwitchSet(Payload, frozen=True, tag=Kind.KILL_SWITCH_SET.value):
-    """Activates or lifts a kill switch. Written to every symbol partition. `name` is empty for the venue.
+    """Activates or lifts a kill switch. Written to every symbol partition.
 
-    Activation cancels the orders in scope. New orders and replaces are rejected until the switch is lifted.
+    `name` is the session or the participant that the switch covers. It is empty if `scope` is VENUE. Activation cancels
+    the orders in scope. New orders and replaces are rejected until the switch is lifted.
     """
 
     scope: KillScope

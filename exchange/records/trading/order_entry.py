@@ -46,7 +46,10 @@ GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""
 
 GATEWAY_TIMEOUT_TICKS = 30
-"""The timeout for a gateway's heartbeats, in base ticks (3 seconds). Its sessions then count as disconnected."""
+"""The longest time without a heartbeat from a gateway, in base ticks (3 seconds).
+
+After this time, the matcher treats the gateway's sessions as disconnected.
+"""
 
 
 class Side(IntEnum):
@@ -126,7 +129,7 @@ class MassScope(IntEnum):
     """The supported values of FIX MassCancelRequestType(530) and MassStatusReqType(585)."""
 
     AT_LOGON = 0
-    """All orders of a session that has just logged on. Only the gateway can request this scope."""
+    """All orders of a session that has just logged on. This is not a FIX value: only the gateway can request it."""
     SYMBOL = 1
     ALL = 7
 
@@ -135,7 +138,7 @@ class OrderOptions(Options, frozen=True):
     """The attributes that most orders do not have. If none is set, the order has None in place of this struct."""
 
     min_qty: Unsigned = 0
-    """MinQty(110) in lots. If less than this can trade on entry, the order is canceled without any fill."""
+    """MinQty(110) in lots. If this much cannot trade on entry, the order is canceled without any fill."""
     stop_price: Unsigned = 0
     """StopPx(99) in ticks. It stays set after the order is triggered, because the order's reports still show it."""
     max_floor: Unsigned = 0
@@ -162,8 +165,9 @@ class OrderOptions(Options, frozen=True):
 class OrderAttributes(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """An order as the member specified it. Requests, resting orders, snapshots and reports share this schema.
 
-    `quantity` is the total in lots, including fills. `price` is in ticks, or None for a market order. `order_type` (an
-    OrderType) and `time_in_force` (a TimeInForce) are plain ints, so that the reject can echo an unsupported value.
+    `quantity` is the total in lots, including fills. `price` is the limit price in ticks, or None if the order has no
+    limit. `order_type` (an OrderType) and `time_in_force` (a TimeInForce) are plain ints, so that a reject can echo an
+    unsupported value.
     """
 
     account: str | None
@@ -184,7 +188,11 @@ class SessionRecord(Payload, frozen=True):
 
 
 class Request(SessionRecord, frozen=True):
-    """The base of member requests. After a failover, the gateway uses these records to discard duplicates."""
+    """The base of member requests.
+
+    After a failover, a member may resend requests that are already in the log. The gateway recognizes them by these
+    records, and discards the duplicates.
+    """
 
     route: ReplyRoute
 
@@ -192,8 +200,8 @@ class Request(SessionRecord, frozen=True):
 class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
     """NewOrderSingle(D), converted to ticks and lots of `units`.
 
-    A gateway learns of a new tick size or lot size with a delay. The matcher therefore rejects the order if `units` are
-    out of date.
+    A gateway learns of a new tick size or lot size with a delay, so `units` can be out of date. If they are, the
+    matcher rejects the order.
     """
 
     cl_ord_id: str
@@ -247,8 +255,8 @@ class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
     `request_id` is OrdStatusReqID(790), echoed in the response. If the gateway does not know the symbol, it sends the
     request to the session's home partition, which answers that the symbol is unknown.
 
-    From the rules of release 1.3 on, a request with the symbol `*` and the `order_position` -1 is a *lookup*: it finds
-    the order by `cl_ord_id` alone. The member API sends lookups.
+    From the rules of release 1.3 on, a request with the symbol `*` and the `order_position` NO_ORDER is a *lookup*: it
+    finds the order by `cl_ord_id` alone. The member API sends lookups.
     """
 
     request_id: str | None
@@ -333,7 +341,8 @@ class MassStatusRequest(MassRequest, frozen=True, tag=Kind.MASS_STATUS_REQUEST.v
     payer: str | None = None
     """The participant whose quota is charged for the request. It is set only if a drop-copy session sent the request.
 
-    A drop-copy session may list another participant's orders, and must not use up that participant's quota.
+    Such a session may list the orders of another participant. The request is charged to the session's own participant,
+    and not to the owner of the orders.
     """
 
 
@@ -352,7 +361,7 @@ class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     """A new order or replace that the member flagged with PossDupFlag(43) or PossResend(97).
 
     `orig_sending_time` and `sending_time` come from the member's clock. `orig_sending_time` is None without
-    PossDupFlag. The matcher rejects the request if it was first sent more than `stale_after` nanoseconds earlier. A
+    PossDupFlag. The matcher rejects the request if these two times are more than `stale_after` nanoseconds apart. A
     `stale_after` of 0 disables this check. `poss_resend` is whether the message had PossResend(97)=Y.
     """
 
@@ -380,10 +389,10 @@ MemberRequest = (
 
 
 class HeldRequest(Payload, frozen=True, tag=Kind.HELD_REQUEST.value):
-    """A request in a sandbox, which has no effect until a step releases it (exchange.records.trading.scripts).
+    """A sandbox's request that has no effect until a step releases it (exchange.records.trading.scripts).
 
-    `message` is the body of the FIX message as the client sent it. It is empty for a mass request, and if the body is
-    too long to store.
+    `message` is the body of the FIX message as the client sent it. It is empty if the request is a mass request, or if
+    the body is too long to store.
     """
 
     request: MemberRequest
@@ -429,8 +438,9 @@ class GatewayAlive(Payload, frozen=True, tag=Kind.GATEWAY_ALIVE.value):
 class DisconnectCompleted(SessionRecord, frozen=True, tag=Kind.DISCONNECT_COMPLETED.value):
     """Tells the matcher to run cancel on disconnect at once, for the connection with `fencing_token`.
 
-    A gateway writes this if the session has no grace period, or if another partition has already canceled the session's
-    orders. Orders that the session entered on later connections are not affected.
+    A gateway writes this when a connection ends and the session has no grace period, or if another partition has
+    already canceled the session's orders. It can also write this at a Logon, for the previous connection. Orders that
+    the session entered on later connections are not affected.
     """
 
     fencing_token: Unsigned
@@ -455,7 +465,7 @@ decode_order_stream: Callable[[bytes], OrderStreamPayload] = msgspec.msgpack.Dec
 
 
 def unwrap(record: OrderStreamPayload) -> SessionRecord:
-    """Return the request inside a wrapper, such as a PossDupRequest, and any other record unchanged."""
+    """Return the request inside a wrapper, such as a PossDupRequest. Return any other record unchanged."""
     return record if isinstance(record, SessionRecord) else unwrap(record.request)
 
 

@@ -80,9 +80,10 @@ class TradingPhase(IntEnum):
 
 
 class Schedule(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """The times at which the phases begin, in seconds after midnight in `zone`. None omits an auction.
+    """The times at which the phases begin, in seconds after midnight in `zone`.
 
-    They apply on `weekdays` (0 is Monday), except on `holidays` (numbers of the form YYYYMMDD).
+    If an auction's time is None, the day has no such auction. The times apply on `weekdays` (0 is Monday), except on
+    `holidays` (numbers of the form YYYYMMDD).
     """
 
     opening_auction: _TimeOfDay | None

@@ -29,7 +29,10 @@ class PlanCommitted(Payload, frozen=True, tag=Kind.PLAN_COMMITTED.value):
 
 
 class NoticesSent(Payload, frozen=True, tag=Kind.NOTICES_SENT.value):
-    """Notes that members have been sent the news items about all earlier plans. This record is not part of a plan."""
+    """Notes that the venue has published its news items for all earlier plans. This record is not part of a plan.
+
+    Such an item tells members that a plan has changed a contract's terms or its result.
+    """
 
 
 class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
@@ -41,10 +44,11 @@ class RequestStarted(Payload, frozen=True, tag=Kind.REQUEST_STARTED.value):
 
 
 class RequestEnded(Payload, frozen=True, tag=Kind.REQUEST_ENDED.value):
-    """The outcome of a request. On success, `code` is empty and `text` is the JSON response.
+    """The outcome of a request.
 
-    On failure, `code` and `text` are the error's code and message. If `text` is None, the request has changed nothing,
-    and its idempotency key can be used again.
+    - On success, `code` is empty and `text` is the JSON response.
+    - On failure, `code` and `text` are the error's code and message.
+    - If `text` is None, the request has changed nothing, and its idempotency key can be used again.
     """
 
     who: str

@@ -1,8 +1,10 @@
-"""Records that set the venue's entities, as found in a symbol partition's `refdata` stream.
+"""Records that set the venue's entities, as found in the plan log and in a partition's `refdata` stream.
 
-A record named `...Set` is an upsert: it creates its entity or replaces all of its settings. It never changes whether
-the entity is halted, killed or disabled. Each record has the operator's name (`who`) and a reason (`why`). Its
-timestamp is its sequencing time. Decoders ignore a record that is malformed or has an invalid entity.
+A record named `...Set` is an upsert: it creates its entity or replaces all of its settings. It never lifts a halt or a
+kill switch, and never enables a disabled session.
+
+Each record has the operator's name (`who`) and a reason (`why`). The record's timestamp is its sequencing time.
+Decoders ignore a record that is malformed or has an invalid entity.
 """
 
 from collections.abc import Callable
@@ -32,10 +34,13 @@ from exchange.records.trading.rules import Rules
 STREAM = "refdata"
 
 REMEMBERED_ORDERS = "remembered_orders"
-"""The name of the LimitSet for the number of past ClOrdIDs that a matcher remembers per participant."""
+"""The name of the LimitSet for the minimum number of past ClOrdIDs that a matcher remembers per participant."""
 
 REMEMBERED_ORDER_DAYS = "remembered_order_days"
-"""The name of the LimitSet for the days that a matcher remembers a ClOrdID. It needs the rules of release 1.3."""
+"""The name of the LimitSet for the number of trading days after which a matcher may forget a ClOrdID.
+
+This limit needs the rules of release 1.3.
+"""
 
 STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
@@ -66,8 +71,8 @@ ValidUnits = tuple[_Positive, _Decimals, _Positive, _Decimals]
 class InstrumentSet(Payload, frozen=True, tag=Kind.INSTRUMENT_SET.value):
     """Lists an instrument, or replaces its settings.
 
-    A change of the tick size, lot size or assets halts the instrument and cancels its orders. From the rules of release
-    1.2 on, a change of a contract's description cancels its orders too.
+    A change of the tick size, lot size, assets or `max_price` halts the instrument and cancels its orders. From the
+    rules of release 1.2 on, a change of a contract's description also cancels its orders.
 
     A new listing starts in the scheduled phase. It starts halted instead if `halted` is set, or if the symbol was
     delisted from this partition before.
@@ -101,7 +106,7 @@ class InstrumentDelisted(Payload, frozen=True, tag=Kind.INSTRUMENT_DELISTED.valu
 
 
 class ResultAnnounced(Payload, frozen=True, tag=Kind.RESULT_ANNOUNCED.value):
-    """Ends trading in a contract, and publishes the price that it will pay. It replaces any earlier announcement.
+    """Ends trading in a contract, and publishes its settlement price. It replaces any earlier announcement.
 
     Nothing is paid yet. At the venue time `settles_at`, the operator service writes an InstrumentDelisted, which
     settles the contract. If the contract moves to another partition, that partition receives this record before the
@@ -160,8 +165,8 @@ class InstrumentDefaultsSet(Payload, frozen=True, tag=Kind.INSTRUMENT_DEFAULTS_S
 class ParticipantSet(Payload, frozen=True, tag=Kind.PARTICIPANT_SET.value):
     """Adds a participant, or replaces its settings.
 
-    Only the participant's first record sets its `user_partition`, and only then does the ledger deposit the
-    `opening_balances`.
+    Only the participant's first ParticipantSet sets its `user_partition`, and makes the ledger deposit its
+    `opening_balances`. Later ones do neither.
     """
 
     participant: Participant
@@ -186,7 +191,11 @@ class AssetSet(Payload, frozen=True, tag=Kind.ASSET_SET.value):
 
 
 class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
-    """Sets a decoder's limit from this position on. `name` is its key in the config's `[limits]` table."""
+    """Sets a decoder's limit from this position on.
+
+    `name` is the limit's key in the config, such as `max_open_orders`. The LimitSet named `rules` is special: it
+    selects the rules (rules.py).
+    """
 
     name: str
     value: _Positive
@@ -197,7 +206,7 @@ class LimitSet(Payload, frozen=True, tag=Kind.LIMIT_SET.value):
 class RulesSet(Payload, frozen=True, tag=Kind.RULES_SET.value):
     """Selects the rules of the whole venue. Each partition receives it as a LimitSet named `rules`.
 
-    A release that does not know these rules cannot decode this record, and therefore refuses to start the venue.
+    A release that is older than the selected rules cannot decode this record, and therefore refuses to start the venue.
     """
 
     rules: Rules
@@ -208,8 +217,9 @@ class RulesSet(Payload, frozen=True, tag=Kind.RULES_SET.value):
 class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
     """Sets the calendar from this record's sequencing time on (exchange.reference.trading_calendar).
 
-    `zone` has the offsets of the calendar's time zone. `initial` is set if the partition has not listed an instrument
-    yet. No trading day is in progress then, so the calendar applies without a transition.
+    `zone` has the offsets of the calendar's time zone. `initial` is set if this is the partition's first calendar, and
+    the partition has not listed an instrument yet. No trading day is in progress then, so the calendar applies without
+    a transition.
     """
 
     calendar: Calendar
@@ -240,8 +250,10 @@ class SessionSet(Payload, frozen=True, tag=Kind.SESSION_SET.value):
 
     The only symbol partition that gets this record is the session's home partition.
 
-    `password_hash` is an argon2 hash. `account_owners` has the participant that owns each of the session's
-    `scope_accounts`, in the same order. `session_owners` does the same for `scope_sessions`.
+    `password_hash` is an argon2 hash. For the session of a member token, it is `$sha256$` and the token's hash instead.
+
+    `account_owners` has the participant that owns each of the session's `scope_accounts`, in the same order.
+    `session_owners` does the same for `scope_sessions`.
 
     A new password or drop-copy scope applies at once. The other settings apply from the next Logon.
     """
@@ -296,8 +308,8 @@ class TokenRevoked(Payload, frozen=True, tag=Kind.TOKEN_REVOKED.value):
 class JoiningOpened(Payload, frozen=True, tag=Kind.JOINING_OPENED.value):
     """Lets anyone who has `join_code` become a participant. It replaces any earlier JoiningOpened.
 
-    `participant` is the template for the new participants: each gets its settings, but a name of its own. The code is
-    stored in clear text, because it is so short that a hash would not protect it.
+    `participant` is the template for the new participants. Each gets the template's settings, but has its own name. The
+    join code is stored in clear text, because it is so short that a hash would not protect it.
     """
 
     participant: Participant
@@ -326,8 +338,9 @@ class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
     """Enters or leaves safe mode.
 
     In safe mode, nothing trades and no announced result is paid. A bearer token can be used only to read, and for
-    restrictive commands such as cancels and halts. A release that does not know this record refuses to start the venue,
-    as it does for a RulesSet.
+    commands that restrict trading, such as cancels and halts.
+
+    A release that cannot decode this record refuses to start the venue.
     """
 
     active: bool
@@ -359,7 +372,11 @@ RefdataRecord = (
     | ParticipantJoined
     | SafeModeSet
 )
-"""Any record of this module. Symbol partitions receive no assets, no tokens, no RulesSet and nothing about joining."""
+"""Any record of this module.
+
+The `refdata` stream of a symbol partition has only some of these kinds. It has no records about assets, tokens or
+joining, and no RulesSet, InstrumentDefaultsSet or PaymentDelaySet.
+"""
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode
 

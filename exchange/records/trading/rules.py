@@ -44,7 +44,8 @@ class RuleChange:
         return is_included
 
     def __bool__(self) -> bool:
-        # Otherwise `if Rules.has_news:`, a slip of one letter, would turn the rule on for every old log.
+        # `if Rules.has_news:` is an easy typo for `if rules.has_news:`. Without this error it would always be true, and
+        # would apply the new rule to old logs too.
         raise TypeError(f"Rules.{self._name} is a row of the table; ask a venue's rules, as in `rules.{self._name}`")
 
     @property
@@ -68,7 +69,7 @@ class RuleHistory:
     # Release 1.1: the matcher
 
     carries_all_fee_fractions = RuleChange("1.1")
-    """When a fee is rounded to minor units, the fraction that is left over is always charged with a later fill.
+    """When a fee is rounded to minor units, the leftover fraction is always carried forward to later fills.
 
     Before, the fraction was carried forward only if the whole fee had been rounded to 0. Otherwise it was dropped.
     """
@@ -77,7 +78,7 @@ class RuleHistory:
     publishes_contract_terms = RuleChange("1.1")
     """A contract's terms and open interest are published, and its result can be announced before it is paid.
 
-    Before, neither was published, and a result was paid without an announcement.
+    Before, the terms and the open interest were not published, and a result was paid without an announcement.
     """
     market_buy_requests_worst_cost = RuleChange("1.1")
     """A market buy requests funds for the worst price that it can reach.
@@ -86,14 +87,15 @@ class RuleHistory:
     offers, as with self-trade prevention, or started a volatility auction.
     """
     empty_market_buy_needs_funds = RuleChange("1.1")
-    """A market buy needs some funds even if there are no offers, so that a blocked account's order is rejected.
+    """A market buy needs a minimal amount of funds even if the book has no offers.
 
-    Before, such an order needed no funds, and was accepted even from a blocked account.
+    A blocked account has no funds, so its order is rejected. Before, a market buy that found no offers needed no funds,
+    and was accepted even from a blocked account.
     """
     triggered_stop_waits_for_funds = RuleChange("1.1")
-    """A triggered buy stop waits while the matcher asks the ledger for the funds that it lacks.
+    """A triggered buy stop that lacks funds waits while the matcher requests them from the ledger.
 
-    Before, it executed at once, and bought only what the partition's budget covered.
+    Before, the stop executed at once, and bought only what the partition's budget covered.
     """
     names_partition_shortfall = RuleChange("1.1")
     """A market order that runs out of budget gets a separate cancel reason if its participant has funds elsewhere.
@@ -124,15 +126,15 @@ class RuleHistory:
     Before, it delayed all later submissions of its stream.
     """
     deduplicates_by_operations = RuleChange("1.1")
-    """The size of the deduplication window counts only submitted operations.
+    """Only submitted operations count towards the size of the deduplication window.
 
-    Before, it counted all transactions, including trades.
+    Before, all transactions counted, including trades.
     """
     returned_funds_raise_request = RuleChange("1.1")
     """If a partition returns funds while its own budget request waits, that request grows by the returned amount.
 
-    Before, the request stayed the same. Two partitions could then recall the same funds from each other until their
-    orders timed out.
+    Before, the request stayed the same. The ledger could then move the same funds back and forth between two
+    partitions, until their orders timed out.
     """
     recall_waits_while_answered = RuleChange("1.1")
     """A submission keeps waiting for a recall as long as the partition is still answering earlier recalls.
@@ -144,7 +146,7 @@ class RuleHistory:
     tracks_last_trades = RuleChange("1.1")
     """The ledger records the last trade that it has booked from each partition.
 
-    A query can thus wait until a given trade is booked. Before, the ledger did not record this.
+    A query can thus wait until a given trade is booked. Before, the ledger did not record the last trades.
     """
     tracks_conversions = RuleChange("1.1")
     """Members are told when their positions in a settled contract are converted to cash.
@@ -176,18 +178,19 @@ class RuleHistory:
     has_joining = RuleChange("1.1")
     """Anyone who has a join code can become a participant. Before, only the operator added participants."""
     activation_checks_rules = RuleChange("1.1")
-    """`ordinal admin activate` refuses a venue whose rules are newer than its own release.
+    """`ordinal admin activate` refuses to run if the venue's rules are newer than the command's own release.
 
-    Before, the command did not check the rules. An upgrade from the rules of release 1.0 therefore publishes a
-    FirstReleaseRetired record. Release 1.0 cannot decode that record, and so cannot activate a decoder.
+    Before, the command did not check the rules. To stop that older command, an upgrade from the rules of release 1.0
+    publishes a FirstReleaseRetired record. Release 1.0 cannot decode that record, and so cannot activate a decoder.
     """
 
     # Release 1.2
 
     max_notional_bounds_worst_cost = RuleChange("1.2")
-    """`max_notional` bounds the most that an order can cost, and a waiting order is checked again before it trades.
+    """`max_notional` applies to an order's worst possible cost. A waiting order is checked again before it trades.
 
-    Before, the limit bounded only the order's value at its likely price, and an accepted order was not checked again.
+    Before, the limit applied only to the order's value at its likely price, and an accepted order was not checked
+    again.
     """
     rewording_cancels_orders = RuleChange("1.2")
     """Changing a contract's description cancels its orders, because they were priced for the old description.
@@ -252,9 +255,10 @@ class RuleHistory:
     # Release 1.5
 
     refused_replace_reduces_order = RuleChange("1.5")
-    """A cancel/replace that is rejected for time or load, such as a stale one, still reduces or cancels its order.
+    """A cancel/replace that is rejected for time or load, such as a stale one, can still reduce or cancel its order.
 
-    Before, a rejected replace always left the order unchanged.
+    This happens if the order carries more risk than the replace asked for. Before, a rejected replace always left the
+    order unchanged.
     """
     has_wide_band = RuleChange("1.5")
     """The wide band applies in auctions, and until the first trade after a listing or a halt.
@@ -262,7 +266,7 @@ class RuleHistory:
     Before, any price was allowed at those times.
     """
     operator_price_moves_band = RuleChange("1.5")
-    """A new `reference_price` from the operator replaces the last trade price as the reference price.
+    """A new `reference_price` from the operator becomes the reference price, even if the instrument has traded.
 
     Before, `reference_price` applied only until the instrument's first trade.
     """
@@ -290,9 +294,9 @@ class RuleHistory:
     # Release 2.0
 
     refuses_replace_for_state = RuleChange("2.0")
-    """A cancel/replace that is rejected for the market's state or for a limit still reduces or cancels its order.
+    """A cancel/replace that is rejected for the market's state or for a limit can still reduce or cancel its order.
 
-    Before, only a reject for time or load did so. Any other reject left the order unchanged.
+    Before, only a reject for time or load could do so. Any other reject left the order unchanged.
     """
     retreat_overtakes_waiting_orders = RuleChange("2.0")
     """A cancel/replace that lowers a bid or raises an offer goes ahead of the requests that wait for funds.
@@ -303,7 +307,7 @@ class RuleHistory:
     auction_accepts_post_only = RuleChange("2.0")
     """An auction accepts post-only orders and their replaces. Before, it rejected them with `WRONG_PHASE`."""
     publishes_band = RuleChange("2.0")
-    """The price band and the end of an auction are published. Before, the tape had no record of them."""
+    """The price band and an auction's end time are published. Before, the tape had no record of them."""
 
 
 class Rules(RuleHistory, IntEnum):
@@ -335,7 +339,7 @@ LATEST_RULES = max(Rules)
 
 
 def find_rules(number: int) -> Rules:
-    """Return the rules that a decoder follows after a LimitSet with this value.
+    """Return the rules that a decoder follows after a LimitSet `rules` with the value `number`.
 
     If this release does not know the number, return the nearest rules that it does know.
 

@@ -1,7 +1,7 @@
 """Records of a symbol partition's `script` stream: the steps with which a sandbox answers requests (decision 132).
 
-Only `ordinal sandbox` may write this stream. Its gateway wraps each request in a HeldRequest, which the matcher
-ignores. For every step, the matcher writes at least one record to the tape.
+Only `ordinal sandbox` may write this stream. The sandbox's gateway wraps each request in a HeldRequest, which the
+matcher ignores. For every step, the matcher writes at least one record to the tape.
 """
 
 from collections.abc import Callable
@@ -20,9 +20,9 @@ COUNTERPARTY = "HOUSE"
 LATEST_ORDER = -2
 """A value of a step's `order_position` that means the most recently released order.
 
-The sandbox uses it when it writes a step before it knows the order's position. The value refers to the NewOrder in the
-latest ReleaseRequest, not counting those with `is_rejected`. If the matcher itself rejected that order, the step finds
-no order.
+The sandbox uses this value when it writes a step before it knows the order's position. The value refers to the NewOrder
+that a ReleaseRequest last passed to the matcher. A ReleaseRequest with `is_rejected` does not count. If the matcher
+itself rejected that NewOrder, the step finds no order.
 """
 
 _Positive = Annotated[int, msgspec.Meta(gt=0, le=MAX_INT)]
@@ -44,8 +44,8 @@ class OrderStep(Payload, frozen=True):
 class ReleaseRequest(OrderStep, frozen=True, tag=Kind.RELEASE_REQUEST.value):
     """Executes a held request of `session`, or rejects it if `is_rejected` is set.
 
-    `held` is the position of the HeldRequest. For a new order, the step's `overrides` and `status` are ignored, and the
-    order's own OrderOptions supply them.
+    `held` is the position of the HeldRequest. Only a new order, a cancel or a replace can be rejected in this way. A
+    new order that is executed takes the `overrides` and `status` of its reports from its own OrderOptions.
     """
 
     session: str
@@ -72,7 +72,8 @@ class EndOrder(OrderStep, frozen=True, tag=Kind.END_ORDER.value):
 class RestateOrder(OrderStep, frozen=True, tag=Kind.RESTATE_ORDER.value):
     """Sends a report of a live order.
 
-    If the order is scripted, the step can also change its total `quantity` in lots and its `price` in ticks.
+    If the order has the option `is_scripted`, the step can also change the order's total `quantity` in lots and its
+    `price` in ticks.
     """
 
     quantity: _Positive | None = None
@@ -80,16 +81,16 @@ class RestateOrder(OrderStep, frozen=True, tag=Kind.RESTATE_ORDER.value):
 
 
 class AmendFill(OrderStep, frozen=True, tag=Kind.AMEND_FILL.value):
-    """Busts or corrects one of the order's trades, as an operator would. The reports take no `overrides`."""
+    """Busts or corrects one of the order's trades, as an operator would. `overrides` does not apply to the reports."""
 
     amendment: AmendTrade
 
 
 class SendMessage(OrderStep, frozen=True, tag=Kind.SEND_MESSAGE.value):
-    """Sends a FIX message to `session`, in sequence with its reports. See ScriptedMessage for the fields.
+    """Sends a FIX message to `session`, in sequence with that session's reports. See ScriptedMessage for the fields.
 
-    If `order_position` is set, the sandbox takes that live order over from the matcher. The matcher first cancels the
-    order, and no FIX session gets a report of that cancel.
+    If `order_position` is set, that live order becomes a FIX-only order, whose reports the sandbox writes itself. The
+    matcher first cancels the order, and no FIX session gets a report of that cancel.
 
     Only the sandbox reads the last two fields. `held` is the position of the HeldRequest that the message answers, and
     `order_key` names the order that the message reports.

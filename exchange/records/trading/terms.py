@@ -22,7 +22,7 @@ class Terms(Options, frozen=True):
     settlement_price: str | None = None
 
     def forbids_trading(self, now: UtcNs) -> bool:
-        """Return whether the closing time has come, or the result is known."""
+        """Return whether the closing time has come, or a result is announced but not paid yet."""
         return self.announced_price is not None or (self.closes_at is not None and self.closes_at <= now)
 
 

@@ -71,7 +71,8 @@ class CancelReason(IntEnum):
     THROUGH_BAND = 13
     """The order was a resting bid above the price band, or a resting offer below it.
 
-    The matcher cancels such an order when an incoming order would trade with it, but cannot start a volatility auction.
+    Such an order can trade only in an auction. The matcher cancels it when an incoming order reaches it, unless the two
+    orders can start a volatility auction.
     """
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
@@ -100,7 +101,7 @@ class CancelReason(IntEnum):
     KILL_SWITCH = 65
     """The operator activated the kill switch of the order's session, of its participant or of the venue."""
     DATA_LOST = 70
-    """The venue lost its latest records, which may have filled or canceled the order."""
+    """The venue lost its latest records, and canceled every order. A lost record may already have ended this order."""
     SCRIPTED = 200
     """A rule or a command of the sandbox ended the order."""
     TAKEN_OVER = 201
@@ -115,8 +116,8 @@ def pack_notional(notional: int) -> Notional:
 class TapeRecord(Payload, frozen=True):
     """The base of all tape records.
 
-    `cause` is the partition position of the input record, and `ordinal` counts that cause's reports from 0. Together
-    they form the ExecID. `transact_time` is the cause's sequencing time.
+    `cause` is the partition position of the input record. `ordinal` is the index of this report among the reports of
+    that cause, from 0. Together they form the ExecID. `transact_time` is the cause's sequencing time.
     """
 
     cause: int
@@ -191,9 +192,9 @@ class OrderAccepted(OrderChange, frozen=True, tag=Kind.ORDER_ACCEPTED.value):
 class OrderRejected(Response, frozen=True, tag=Kind.ORDER_REJECTED.value):
     """An order was rejected. It still has an OrderID.
 
-    `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol.
-    `amounts` has the FIX fields that the reject must echo, from an InvalidOrder. `parked_at` is set if the order had
-    waited for funds, and is the position of the record that entered the order.
+    `attributes` and `units` are None if the gateway could not convert the order or the partition lacks the symbol. If
+    the request was an InvalidOrder, `amounts` has its FIX fields that the reject must echo. `parked_at` is set only if
+    the order had waited for funds. It is then the position of the record that entered the order.
     """
 
     cl_ord_id: str
@@ -232,11 +233,11 @@ class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_u
 
 
 class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
-    """Two orders traded `quantity` lots at `price` ticks. `number` counts the trades of this cause from 1.
+    """Two orders traded `quantity` lots at `price` ticks. `number` numbers the trades of one cause, from 1.
 
     In continuous trading, `maker` rested and set the price, and `taker` is the aggressor. An auction has no aggressor:
-    `maker` is the buy order and `taker` the sell order. The maker's report has `ordinal`, and the taker's has the next
-    number.
+    `maker` is the buy order and `taker` the sell order. The maker's report has the index `ordinal`, and the taker's has
+    `ordinal + 1`.
 
     `maker_display` and `taker_display` are what each order displays in the book after the trade. If the trade used up
     an iceberg's peak, that is the next peak. `ends_event` is whether this is the last record of its event.
@@ -260,8 +261,9 @@ class Trade(TapeRecord, frozen=True, tag=Kind.TRADE.value):
 
 
 class TradeAmended(TapeRecord, frozen=True, tag=Kind.TRADE_AMENDED.value):
-    """The operator busted or corrected a trade. The maker's report has `ordinal`, and the taker's `ordinal + 1`.
+    """The operator busted or corrected a trade.
 
+    - The maker's report has the index `ordinal`, and the taker's has `ordinal + 1`.
     - `trade_cause`, `trade_number` and `trade_time` are those of the original Trade.
     - `ref_cause` and `ref_ordinal` identify the maker's previous report of the trade: the fill or an earlier
       correction.
@@ -339,13 +341,18 @@ class OrderReplaced(OrderChange, frozen=True, tag=Kind.ORDER_REPLACED.value):
 
 
 class OrderExpired(OrderChange, frozen=True, tag=Kind.ORDER_EXPIRED.value):
-    """An order expired. The cause is the first clock tick at or after its ExpireTime or the end of its last day."""
+    """An order reached its ExpireTime or the end of its last day.
+
+    The cause is the input record at which the matcher noticed that: a clock tick, or a request or command that came
+    before the next tick. In a sandbox, a step can also expire an order.
+    """
 
 
 class OrderRestated(OrderReport, frozen=True, tag=Kind.ORDER_RESTATED.value):
-    """A GTC or GTD order carries over unchanged to the next trading day. The cause is the tick that ended the day.
+    """A GTC or GTD order carries over unchanged to the next trading day.
 
-    Restatements follow all of that day's expiries.
+    The cause is the input record that ended the day, usually a clock tick. Restatements follow all of that day's
+    expiries. In a sandbox, a step can also restate an order, and may change its price or quantity.
     """
 
 
@@ -360,8 +367,8 @@ class OrderReduced(OrderChange, frozen=True, tag=Kind.ORDER_REDUCED.value):
 class OrderCapped(OrderChange, frozen=True, tag=Kind.ORDER_CAPPED.value):
     """A stop or at-the-close order was reduced just before it entered the book, because it exceeded `max_notional`.
 
-    An order may exceed `max_notional` if it closes a position. While this order waited, other orders may have closed
-    part of that position. The order is therefore reduced to the part that is left.
+    An order that closes a position gets a more lenient check against `max_notional`. But while this order waited, other
+    orders may have closed part of that position. The order is therefore reduced to the position that is left.
     """
 
 
@@ -452,11 +459,11 @@ class ConnectionStateReported(Report, frozen=True, tag=Kind.CONNECTION_STATE_REP
 
 
 class ScriptedMessage(Report, frozen=True, tag=Kind.SCRIPTED_MESSAGE.value):
-    """A FIX message that a sandbox has written. `message` has its fields from MsgType(35) on.
+    """A FIX message that a sandbox has written. `message` holds the encoded fields, starting with MsgType(35).
 
     If `is_verbatim` is set, the message is sent as it is. Otherwise it is in FIX 4.4, and is converted to each
-    session's FIX version. `overrides` is applied after the conversion. If `is_copied` is set, drop copies get the
-    message too.
+    session's FIX version. `overrides` has FIX fields that replace those of the message after the conversion. If
+    `is_copied` is set, drop copies get the message too.
     """
 
     message: bytes
@@ -487,7 +494,10 @@ class AuctionIndicated(TapeRecord, frozen=True, tag=Kind.AUCTION_INDICATED.value
 
 
 class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
-    """An instrument was changed or relisted. Later records about its live orders and trades are in `units`."""
+    """An instrument was changed, relisted, or first listed as halted.
+
+    Later records about its live orders and trades use the tick size and lot size in `units`.
+    """
 
     symbol: str
     phase: TradingPhase
@@ -504,8 +514,8 @@ class ListingChanged(TapeRecord, frozen=True, tag=Kind.LISTING_CHANGED.value):
 class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
     """An instrument has new terms. The record does not use up an `ordinal`.
 
-    A first listing normally has no TermsSet, and market data takes its terms from the InstrumentSet. The exception is
-    an instrument that starts halted.
+    A first listing has a TermsSet only if the instrument starts halted. Otherwise market data takes the instrument's
+    terms from the InstrumentSet.
     """
 
     symbol: str
@@ -515,8 +525,8 @@ class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
 class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
     """An instrument's price band and the end time of its auction. The record does not use up an `ordinal`.
 
-    It follows all other records of its cause. `band` is None if the instrument has no band, or if its phase accepts no
-    orders. `auction_end` is None unless the instrument is in an auction with a time limit.
+    BandSets follow all other records of their cause. `band` is None if the instrument has no band, or if its phase
+    accepts no orders. `auction_end` is set only while the instrument is in an auction with a time limit.
     """
 
     symbol: str
@@ -527,7 +537,8 @@ class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
 class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTED.value):
     """The sum of a contract's long positions has changed. The record does not use up an `ordinal`.
 
-    `quantity` is decimal text, or None if the contract may have trades from before the rules of release 1.1.
+    `quantity` is that sum as decimal text. It is None if the sum is unknown, because the contract may have traded
+    before the rules of release 1.1 applied.
     """
 
     symbol: str
@@ -609,7 +620,7 @@ ReportPayload = (
     | ConnectionStateReported
     | ScriptedMessage
 )
-"""The records that appear both on the tape and in user streams."""
+"""The subclasses of Report. The user partitioner copies these records unchanged from the tape to a user stream."""
 
 TapePayload = (
     ReportPayload
@@ -639,6 +650,9 @@ _REQUEST_SOURCES = (Requester, Response, OrderAccepted, StatusReport)
 
 
 def find_request(record: TapeRecord) -> Requester | Response | OrderAccepted | StatusReport | None:
-    """Return the object that identifies the request which a record answers, or None if the record is unsolicited."""
+    """Return the object that identifies the request that a record answers, or None if the record is unsolicited.
+
+    For a cancel or a replace, that object is the record's `requester`. Otherwise it is the record itself.
+    """
     source = record.requester if isinstance(record, _WITH_REQUESTER) else record
     return source if isinstance(source, _REQUEST_SOURCES) else None

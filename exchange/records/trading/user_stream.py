@@ -1,7 +1,7 @@
 """Records of the `<symbol partition>/<participant>` streams in a user partition: each participant's reports.
 
-Tape records about a participant's orders and requests arrive unchanged. The exception is a Trade: each side gets a
-Fill, which does not name the counterparty.
+Tape records about a participant's orders and requests arrive unchanged, with two exceptions. For a Trade, each side
+gets a Fill. For a TradeAmended, each side gets a FillAmended. Neither names the counterparty.
 
 When a contract is settled, every participant receives a ContractSettled. Each holder of a position then receives a
 PositionSettled. Heartbeats concern the whole symbol partition, so each user partition gets only one copy, in the stream
@@ -29,7 +29,7 @@ from exchange.runtime.times import UtcNs
 
 
 class Liquidity(IntEnum):
-    """FIX LastLiquidityInd(851): whether the order was the maker or the taker."""
+    """FIX LastLiquidityInd(851): whether the order was the maker, was the taker, or traded in an auction."""
 
     ADDED = 1
     REMOVED = 2
@@ -112,7 +112,7 @@ decode_user_stream: Callable[[bytes], UserStreamPayload] = msgspec.msgpack.Decod
 
 
 def cause_of(record: UserStreamPayload) -> int:
-    """Return the position of a record's cause in the symbol partition."""
+    """Return the symbol partition position of a record's cause. For a non-tape record, this is `symbol_position`."""
     return record.cause if isinstance(record, TapeRecord) else record.symbol_position
 
 

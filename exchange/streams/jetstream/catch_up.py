@@ -37,7 +37,10 @@ Above the maximum, the oldest waiting messages are dropped. They are fetched fro
 
 
 class TailerState(Enum):
-    """Whether a tailer's fold can be used. A tailer starts as OPENING, and then alternates between OPEN and PAUSED."""
+    """Whether a tailer's fold can be used. A tailer starts as OPENING, and then becomes OPEN.
+
+    Only an indexer's tailer is ever PAUSED, while another indexer reads the log.
+    """
 
     OPENING = auto()
     """The fold cannot be used yet, because the tailer is still reading the messages stored before it started."""
@@ -51,7 +54,7 @@ class LiveMessage(NamedTuple):
     """A newly committed log message, which the NATS leader has pushed to this process.
 
     `predecessor` is the sequence number of the previous message of the same `stream`. Only a `FilteredTailer` sets
-    these two fields.
+    `stream` and `predecessor`.
     """
 
     entry: NatsLogEntry
@@ -129,7 +132,10 @@ class CatchUp:
         self._is_due.set()
 
     def start_if_behind(self, sequence: int) -> None:
-        """Record that the fold must reach `sequence`. Start a catch-up if the fold is behind or the log unverified."""
+        """Record that the fold must reach `sequence`, and start a catch-up if one is needed.
+
+        One is needed if the fold is behind its target, or if the log must be verified. A paused tailer starts none.
+        """
         self.raise_target(sequence)
         is_behind = self.needs_verifying or self._known.fold.sequence < self.target
         if is_behind and self.state is not TailerState.PAUSED:
@@ -197,7 +203,11 @@ class CatchUp:
             await self._fetch_next(last)
 
     async def _fetch_next(self, last: int) -> None:
-        """Fetch the next batch of messages, up to the sequence number `last` at most, and apply it to the fold."""
+        """Fetch the next batch of messages, up to the sequence number `last` at most, and apply it to the fold.
+
+        If retention has removed the next message, skip ahead to an index entry instead. Raises HistoryRemovedError if
+        that would skip a needed message.
+        """
         try:
             entries = await self._log.fetch_next(self._known.fold.sequence, last)
         except HistoryRemovedError:
@@ -216,7 +226,7 @@ class CatchUp:
         except HistoryRemovedError:
             # Retention has removed the last applied message, so the log cannot be checked. That is fatal if the process
             # needs every message. If it needs only some streams, carry on: the removed messages may all belong to other
-            # streams. The next `search_index_if_due` raises an error if they do not.
+            # streams. If a needed message was among them, the next `search_index_if_due` raises an error.
             if self.policy.needs_every_message:
                 raise
         self._verified_on = generation

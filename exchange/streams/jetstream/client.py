@@ -6,8 +6,8 @@ A client must *claim* a stream to become its single writer, or owner. Before it 
 it asks whether the stream is still in use. A probe is a core NATS request, which needs no JetStream leader. So a leader
 election does not make an owner look dead.
 
-A probe only decides whether a claim is attempted, and it is safe to mistake a live owner for dead. The claim increases
-the stream's fencing token, and the fold ignores the old owner's later appends.
+A probe only decides whether a claim is attempted. Mistaking a live owner for dead is safe, because the claim increases
+the stream's fencing token. The fold then ignores the old owner's later appends.
 """
 
 import asyncio
@@ -60,13 +60,13 @@ The request needs retries because each send goes to a random server, which may b
 _DRAIN_TIMEOUT_S = 0.25
 """The maximum seconds that this process delays its reply when asked whether it still uses a stream.
 
-It delays only if it has released the stream, so that the stream's last records can become durable first.
+It delays only for a stream that it has released. The delay gives the stream's last records time to become durable.
 """
 _SILENCE_GAP_S = 5.0
 """The seconds after which an unanswered probe of a stream's owner is forgotten.
 
-A stream can be taken from an owner that answers no probe for a grace period. If nobody has probed the owner for this
-long, the grace period starts again.
+A stream can be taken from an owner that stays silent for a grace period. The grace period starts again if this client
+lets more than _SILENCE_GAP_S pass between two probes of that owner.
 """
 _HELD, _FREE = b"held", b"free"
 log = logger()
@@ -84,7 +84,7 @@ class _Partition:
         self._connection = connection
         self._deliveries: list[asyncio.Task[None]] = []
         self._unshared: list[JetStreamPublication] = []
-        """The publications that wait to be opened for writing by a replica.
+        """The replicas' publications that are not open yet. Each opens once the log marks its stream as shared.
 
         The task `_share_all` opens them, and runs for as long as this list is not empty.
         """
@@ -188,7 +188,7 @@ class JetStreamClient:
 
     @property
     def connected(self) -> bool:
-        """Whether every partition in use has a reachable leader, and every subscription is confirmed."""
+        """Whether every partition in use is reachable and accepts records, and every subscription is confirmed."""
         return not self.reason
 
     @property
@@ -215,8 +215,9 @@ class JetStreamClient:
         known, identity = partition.tailer.known, self._ownership.identity
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
             await known.wait_for_change()
-        # Release every stream that this client owns, even if it has no publication. That happens when a task is
-        # cancelled while it claims a stream: the claim can still succeed, and only the fold shows it.
+        # Release every stream that this client owns, even one without a publication. Such a stream is left behind when
+        # a task is cancelled in the middle of a claim. The claim can still succeed, and only the fold shows that it
+        # has.
         names = dict.fromkeys((*partition.outbox.publications, *known.fold.streams))
         owned = [name for name in names if known.state_of(name).owner == identity]
         for name in owned:
@@ -267,8 +268,8 @@ class JetStreamClient:
     async def _claim_when_free(self, partition: _Partition, stream: str, takes_turns: bool) -> StreamFold:
         """Become a stream's owner. If it has another owner, retry until that owner has released it or is gone.
 
-        Having to wait is logged as a warning, unless `takes_turns` is set. Set it for a stream that several processes
-        write one after the other, as the nodes do at start-up, so that waiting is routine.
+        A wait is logged as a warning, or only as information if `takes_turns` is set. Set it where waiting is routine:
+        for a stream that several processes write one after the other, as the nodes do at start-up.
         """
         report, logged = log.info if takes_turns else log.warning, ""
         while True:
@@ -295,8 +296,9 @@ class JetStreamClient:
     ) -> JetStreamPublication:
         """Become the single writer of a stream, and return its publication. Raises ClaimRejectedError.
 
-        With `is_wanted`, take the stream even from an owner that has stopped answering. With `preempts`, take it from
-        any owner.
+        With `is_wanted`, take the stream even from an owner that has not answered for the grace period. With
+        `preempts`, take it from any owner. An explicit `fencing_token` also takes it from any owner, if it is higher
+        than the stream's token.
         """
         opened = self._partition(partition)
         self._check_may_write(opened, stream)
@@ -367,15 +369,16 @@ class JetStreamClient:
             return StreamBatch([], is_last=True)
         payloads = await opened.stream_reader.read(known.fold, stream, first, max_records)
         # Drop any records beyond the stream's end as this process knows it. The server may have returned newer records,
-        # which the process's subscriptions have not received yet. A caller must not see a record here before its
-        # subscription does.
+        # which the process's subscriptions have not received yet. This method must not return a record before the
+        # caller's subscription has received it.
         end = known.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
         """Fetch a stream's latest message from any server, and return the last record in it.
 
-        The message is not checked by the fold, so the record may be a duplicate of an older one.
+        Return None if the server has no such message, or if the message has no records, like a claim. The fold does not
+        check the message, so the record may be one that the fold ignores, such as a duplicate of an older record.
         """
         self._check_may_read(partition, (stream,))
         subject = self._connection.subjects.sample(partition, stream)
@@ -504,8 +507,10 @@ class Ownership:
     async def _check_owner_is_gone(self, owner: tuple[str, str], probe: _Probe) -> None:
         """Ask a stream's owner whether it still uses the stream. Raise ClaimRejectedError to stop the claim.
 
-        The claim may proceed if the owner has released the stream. With `probe.is_wanted`, it may also proceed once the
-        owner has not answered for the grace period.
+        The claim may proceed in three cases:
+        - The owner answers that the stream is free.
+        - The owner was an earlier run of this process, and is no longer connected.
+        - `probe.is_wanted` is set, and the owner has not answered for the grace period.
         """
         process = owner[0]
         # Wait for a connection before asking. Otherwise this client's own outage would look as if the owner did not

@@ -47,10 +47,10 @@ The checks of all logs share this one timer, because waking the process costs mo
 _REVIEW_PAUSE_S = 1.0
 """The minimum seconds between two searches for a better NATS server to connect to."""
 _QUIET_S = 5.0
-"""The seconds between routine searches for a better NATS server, which run even though no request has failed.
+"""The seconds between routine searches for a better NATS server. A routine search is not caused by a failed request.
 
-A routine search runs only if no message has arrived in this time, or if the process is not connected to its preferred
-server.
+It runs only if no message has arrived in this time, or if the process is connected to a server other than its preferred
+one.
 """
 _PENDING_BYTES = 64 * 1024 * 1024
 """The maximum bytes of incoming messages that may wait for one subscription's handler. Any more are dropped."""
@@ -100,7 +100,7 @@ class _TraceEvent(msgspec.Struct):
 
 
 def _find_final_server(message: Msg) -> str | None:
-    """Return the name of the server that sent a trace report, or None if it passed the traced message on elsewhere."""
+    """Return the name of the server that sent a trace report, or None if that server forwarded the traced message."""
     event = msgspec.json.decode(message.data, type=_TraceEvent)
     return None if any(step.type == "eg" for step in event.events) else event.server.name
 
@@ -161,9 +161,9 @@ class Connection:
         return self._closing or self.failed.done()
 
     def find_server_failure(self, url: str) -> str | None:
-        """Return why the server at `url` could not be reached, while no server at all can be reached.
+        """Return why the server at `url` could not be reached, if the whole cluster is unreachable.
 
-        At other times, and once this connection has stopped, return None.
+        Return None if the cluster is not known to be unreachable, or if this connection has stopped.
         """
         return self._chooser.failures.get(url) if self.is_cluster_unreachable and not self.is_stopped else None
 
@@ -173,7 +173,7 @@ class Connection:
         self.spawn(self._beat_forever())
 
     async def close(self) -> None:
-        """Flush the queued messages, cancel the tasks that were started with `spawn`, and disconnect."""
+        """Try briefly to send the queued messages. Then cancel the tasks that `spawn` started, and disconnect."""
         self._closing = True
         self._has_work.set()
         if self._connecting is not None and self.connected:
@@ -261,11 +261,14 @@ class Connection:
         """Send a request that may have several replies, and return them all. `is_last` recognizes the final reply.
 
         Raises ConnectionError after `timeout_s` without a reply. The timeout is extended while replies are still
-        arriving, or while they may be queued behind other incoming messages.
+        arriving, or while they may be queued behind other incoming messages. A lost connection also raises
+        ConnectionError. Raises NoRespondersError if nothing is subscribed to `subject`.
 
-        A request without a reply is retried, for about `max_sends` sends in all. `payload` may be a function that
-        builds the request for each send. Its argument is a divisor for the requested batch size. The divisor doubles
-        after each unanswered send, so a retry asks for a smaller batch.
+        While no reply arrives, the request is sent again, about `max_sends` times in all.
+
+        `payload` may be a function that builds the request for each send. The function gets a number by which to divide
+        the batch size that it requests. This number doubles after each unanswered send, up to a limit, so a retry asks
+        for a smaller batch.
         """
         if self.reason:
             raise ConnectionError(self.reason)
@@ -370,8 +373,8 @@ class Connection:
                 await asyncio.sleep(_RETRY_S)
                 continue
             if lost is not None:
-                # Look for a better server right after a reconnect. The reconnect took the first server that accepted
-                # it, and that server may be cut off from the partitions' leaders.
+                # Look for a better server right after a reconnect. A reconnect uses the first server that accepts the
+                # connection, and that server may be cut off from the partitions' leaders.
                 self.doubt_server()
             self.is_cluster_unreachable, lost, logged = False, link.url, ""
             try:
@@ -409,8 +412,7 @@ class Connection:
         """Keep looking for a better NATS server than the current one. Return after storing one in `_better`.
 
         A server is better if more partitions' leaders can be reached through it. In a tie, the server on the process's
-        own node wins. If the process stayed on another node's server, the failure of that other node would interrupt
-        it.
+        own node wins, so that the failure of another node does not interrupt the process.
         """
         while not _is_cancelled():
             received = link.client.stats["in_msgs"]

@@ -1,4 +1,4 @@
-"""Chooses where a backup of a running cluster ends in each log, so that it contains no effect without its cause.
+"""Chooses where a backup of a running cluster ends in each log, so that it includes the cause of every effect.
 
 These end points are the backup's *cut*. The cut cannot be chosen by time, because the logs have different leaders. The
 leaders' clocks may differ by more than the time from a cause to its effect.
@@ -8,9 +8,11 @@ suppose that the end of a user partition is read first, and the end of a symbol 
 that the cut includes, it then also includes the trade that caused the report. So the ends are read in stages, effects
 before causes: journals and checkpoints first, orders last.
 
-Some records flow the other way. The ledger grants budgets to the matchers, an operator's command leads to records in
-any partition, and a session's claim on its journal leads to claims on its order streams. Such records are rare, and the
-stages take only a few milliseconds. If such a record is stored during the stages, the cut is discarded and taken again.
+For some records, that order is wrong: the cause is in an earlier stage than the effect. The ledger grants budgets to
+the matchers, an operator's command leads to records in any partition, and a session's claim on its journal leads to
+claims on its order streams. If such a record is stored during the stages, the cut might include an effect without its
+cause. `find_crossing` detects that risk, and the cut is then discarded and taken again. Such records are rare, and the
+stages take only a few milliseconds.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -31,7 +33,7 @@ A reading starts only after the previous reading has finished.
 
 
 def _find_reading(partition: str) -> int:
-    """Return which of the successive readings of the logs' ends decides where `partition` ends in the backup."""
+    """Return the index, in `Readings`, of the reading that decides where `partition` ends in the backup."""
     kind = PartitionKind.of(partition)
     return next(index for index, stage in enumerate(_STAGES, 1) if partition in stage or kind in stage)
 
@@ -55,7 +57,9 @@ class Writers:
 
 
 def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: Writers) -> str:
-    """Check whether the backup might include an effect without its cause. Return the offending stream, or "" if none.
+    """Check whether the backup might include an effect without its cause.
+
+    If it might, return the partition and the name of the first offending stream, as text. Otherwise return "".
 
     `readings` has the ends of all logs, read several times in a row. `entries` are the messages that the logs stored
     between the first reading and the last.
@@ -69,10 +73,10 @@ def find_crossing(readings: Readings, entries: Iterable[NatsLogEntry], writers: 
             # for a claim on a session journal and for an operator's command. Both can cause records in other
             # partitions, whose ends may have been read later.
             crosses = partition == SESSION if isinstance(attempt, Claim) else writers.is_operator(partition, stream)
-        # The backup includes this entry, so check whether it might exclude the entry's cause. If a decoder wrote the
-        # entry, the cause is in that decoder's input partition, `source`. A cause is stored before its effect. So the
-        # cause is surely included if an earlier reading already showed the entry, before the end of `source` was
-        # chosen.
+        # The backup includes this entry, so check whether the backup might exclude the entry's cause. If a decoder
+        # wrote the entry, the cause is in that decoder's input partition, `source`. Take the reading just before the
+        # one that decides where `source` ends. If it already included the entry, the backup surely includes the cause,
+        # because a cause is stored before its effect.
         elif (source := writers.find_input(partition, stream)) not in (None, partition):
             assert source is not None
             crosses = entry.sequence > readings[_find_reading(source) - 1][partition]

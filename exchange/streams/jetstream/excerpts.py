@@ -3,9 +3,9 @@
 These *start-up streams* are the plan log and the *permanent* streams, such as reference data and operator commands,
 which retention never removes. Processes read them from position 0 at every start.
 
-That would be slow. The messages are spread over the whole log, and a server loads a file of 8 MiB to return a single
-message. The indexers therefore copy these messages into a few large messages, the *excerpts*. Each index entry lists
-all excerpts.
+Fetching their original messages is slow. The messages are spread over the whole log, and a server loads a file of 8 MiB
+to return a single message. The indexers therefore copy these messages into a few large messages, the *excerpts*. Each
+index entry lists all excerpts.
 
 An excerpt is only a cache. If it is missing, a reader fetches the original messages.
 """
@@ -32,10 +32,10 @@ from exchange.streams.jetstream.publication import MESSAGE_BYTES
 from exchange.streams.jetstream.subjects import is_permanent_stream
 
 PLAN_LOG = "venue"
-"""The stream name of the plan log, which records each change of the reference data in the command partition.
+"""The stream name of the plan log, a stream of the command partition with each change of the reference data.
 
-Retention never removes the plan log, because it spares the whole command partition. Even so, `is_permanent_stream` is
-false for the plan log, so the fold does not record which messages hold its records.
+Retention spares the whole command partition, so it never removes the plan log. Even so, `is_permanent_stream` is false
+for the plan log. The fold's `placements` therefore do not list its messages.
 """
 _CONCURRENT_REQUESTS = 32
 
@@ -89,12 +89,14 @@ class StartupReader:
         return self.position >= self._view.end
 
     async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
-        """Return the streams' next batch of messages, which may be empty.
+        """Return the streams' next batch of messages, which may be empty, and advance `position`.
 
-        The first message may begin with records that lie before `position`.
+        The first message may begin with records that lie before the old `position`.
         """
-        # Try the cheapest way first: read the copies in an excerpt, else fetch the original messages by their known
-        # sequence numbers, else scan the log.
+        # There are three ways to read, which are tried from the cheapest to the most expensive:
+        # - Read the copies in an excerpt.
+        # - Fetch the original messages by their known sequence numbers.
+        # - Scan the log.
         found, end = await self._try_excerpts(log) or await self._try_placements(log) or await self._search(log)
         first, self.position = self.position, min(max(self.position, end), self._view.end)
         return [it for it in found if it.attempt.stream in self._ends and first < it.placement.end <= self.position]
@@ -175,7 +177,10 @@ def find_excerpt_start(fold: PartitionFold, stream: str, first: int) -> Position
 
 
 async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, first: int) -> list[bytes]:
-    """Read a stream's payloads from an excerpt, starting at stream position `first`. Return [] if no excerpt has it."""
+    """Return a stream's payloads from the stream position `first` to the end of the excerpt that has that record.
+
+    Return [] if no excerpt has the record, or if the excerpt cannot be read.
+    """
     excerpt = next((it for it in fold.excerpts if it.stream_ends.get(stream, 0) > first), None)
     found = [] if excerpt is None else await _fetch_excerpt(log, excerpt)
     runs = (run for placed in found if placed.attempt.stream == stream for run in placed.list_runs())
@@ -183,7 +188,7 @@ async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, f
 
 
 async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedAppend]:
-    """Return an excerpt's messages, or an empty list if it has been removed or the answering server lacks it."""
+    """Return an excerpt's messages, or [] if the excerpt is damaged, removed, or missing on the answering server."""
     data = await log.fetch_content(excerpt.sequence)
     try:
         return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(EXCERPT)), type=list[PlacedAppend])
@@ -244,9 +249,9 @@ def needs_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
 
 
 async def update_excerpts(connection: Connection, log: NatsLogReader, fold: PartitionFold) -> None:
-    """Write excerpts for the start-up streams' records that have none, and update the list in `fold.excerpts`.
+    """Copy the start-up streams' new records into excerpts, and update the list in `fold.excerpts`.
 
-    Raises LogError or ConnectionError.
+    If retention is removing an excerpt, write all excerpts again. Raises LogError or ConnectionError.
     """
     floor = log.floor.fold
     if not needs_excerpts(fold, floor):

@@ -9,8 +9,8 @@ message before it was lost. And a caller may need partition positions, which cou
 
 For these cases, a filtered tailer contains a `LogTailer`, which fetches the messages that the fold lacks. To save most
 of that work, the fold first *skips* ahead: it is replaced by the state in a later index entry. It skips as far as it
-can without missing a record or claim of a followed stream. From there, the fold reads every message. So any loss is
-repaired in the same way, and the listener gets each record of a followed stream once, in order.
+can without missing a record or claim of a followed stream. From there, the `LogTailer` fetches every message. This one
+mechanism repairs every kind of loss, so the listener gets each record of a followed stream once, in order.
 
 Each live message names the previous message of its stream, so a loss shows when the stream's next message arrives. But
 if the lost message was the stream's last, there is no next message. Asking for the log's end does not reveal the loss
@@ -38,7 +38,10 @@ from exchange.streams.jetstream.known_partition import FoldListener
 from exchange.streams.jetstream.tailer import LogTailer
 
 _SILENCE_S = 1.25
-"""The seconds without a message after which the tailer checks that the leader is alive and that nothing was lost."""
+"""The seconds without a message after which the tailer checks that the leader is alive.
+
+This is also the minimum interval between two searches for lost messages of idle streams.
+"""
 MAX_FOLLOWED_STREAMS = 1_000
 """The maximum number of per-stream subscriptions. A tailer that needs more subscribes to the whole log instead.
 
@@ -53,14 +56,15 @@ detect lost messages.
 _MAX_LAG_MESSAGES = 10_000
 """The maximum lag of the fold behind the log's end, in messages. The tailer fetches messages to stay within it.
 
-Normally the fold stays close to the end by skipping to the latest index entry. But if no indexer is writing entries,
-the fold would fall further and further behind. An operator command needs an up-to-date fold, so the next command would
-have to wait until all those messages were fetched.
+Normally the fold stays close to the end by skipping to the latest index entry. The limit matters if no indexer is
+writing entries. Without it, the fold would then fall further and further behind. An operator command needs an
+up-to-date fold, so it would have to wait until the whole backlog was fetched.
 """
 _RECENT_SKIP_S = 1.0
 """The minimum seconds between two searches for an index entry to which the fold can skip ahead.
 
-In a shorter time, the log grows so little that fetching all its new messages is cheaper than the search.
+In a shorter time, the log grows so little that fetching all its new messages is cheaper than the search. The minimum
+does not apply if retention has removed the fold's next message.
 """
 
 
@@ -78,10 +82,13 @@ class StreamNeeds(Protocol):
 
 
 class _Scope(Enum):
-    """Which of a log's new messages a tailer receives. It starts with FOLLOWED_STREAMS, and may switch for good."""
+    """Which of a log's new messages a tailer receives.
+
+    A tailer starts with FOLLOWED_STREAMS. It may switch to WHOLE_LOG, but never back.
+    """
 
     FOLLOWED_STREAMS = auto()
-    """Only the messages of the streams that the process uses. The partition's fold lags until `sync` is called."""
+    """Only the messages of the streams that the process uses. The partition's fold lags, but `sync` updates it."""
     WHOLE_LOG = auto()
     """The messages of all streams. Nothing is filtered, so the wrapped `LogTailer` does all the work."""
 
@@ -157,8 +164,8 @@ class FilteredTailer:
     async def start_following_all(self) -> None:
         """Receive the messages of all streams from now on. Raises ConnectionError or LogError."""
         if self._scope is _Scope.FOLLOWED_STREAMS and self._log_tailer.is_open:
-            # Bring the fold up to date before the switch, while it may still skip to the latest index entry. After the
-            # switch, every message that the fold lacks would have to be fetched.
+            # Bring the fold up to date before the switch, while the fold is still allowed to skip to the latest index
+            # entry. After the switch, every message that the fold lacks would have to be fetched.
             await self.sync()
         if self._scope is _Scope.FOLLOWED_STREAMS:  # check again: another task may have switched during the sync
             self._scope = _Scope.WHOLE_LOG
@@ -193,7 +200,8 @@ class FilteredTailer:
     def _try_ahead(self, live: LiveMessage) -> bool:
         """Apply a message to the state of its own stream, without waiting for the partition's fold to reach it.
 
-        Return False if that is not possible, so that the fold must apply the message.
+        Return False if that is not possible, or if a subscriber needs the records' partition positions. The message
+        must then wait for the fold.
         """
         if self._needs.needs_positions(live.stream):
             return False
@@ -236,10 +244,11 @@ class FilteredTailer:
         return is_due
 
     async def _skip_unfollowed(self) -> None:
-        """Replace the fold with the latest index entry that skips nothing that this process needs.
+        """Advance the fold to a later index entry, as far as possible without skipping a needed message.
 
-        The process needs every record and claim of the streams that it follows. If it has missed one, the fold stops at
-        an index entry before that message. Raises HistoryRemovedError if retention has removed the message.
+        The process needs every record and claim of the streams that it follows. If it has missed one, the fold advances
+        only to an index entry before that message. The catch-up then fetches the messages from there. Raises
+        HistoryRemovedError if retention has removed the missed message.
         """
         known = self.known
 
@@ -250,14 +259,14 @@ class FilteredTailer:
         if not misses_nothing(later):
             self._catch_up.raise_target(later.sequence)
             later = await self.log.find_fold(misses_nothing, after=known.fold.sequence)
-        # Check again that the skip passes no needed message. During the awaits above, the process may have started to
+        # Check again that no needed message would be skipped. During the awaits above, the process may have started to
         # need another stream, or the whole log.
         if self._scope is _Scope.FOLLOWED_STREAMS and later.sequence > known.fold.sequence and misses_nothing(later):
             known.skip_to(later)
         known.ahead.drop_passed(known.fold)
 
     def _limit_lag(self) -> None:
-        """Fetch messages in the background, until the fold is within _MAX_LAG_MESSAGES of the log's end.
+        """Raise the catch-up's target, so that the fold comes within _MAX_LAG_MESSAGES of the log's end.
 
         This has an effect only if there was no recent index entry to skip to, for example because no indexer is
         running.
@@ -269,8 +278,8 @@ class FilteredTailer:
     def apply_early(self) -> int:
         """Apply each queued live message to the state of its own stream, where possible.
 
-        The other queued messages are dropped, and the fold fetches them again. Return the sequence number up to which
-        the fold must fetch.
+        A message that cannot be applied this way is dropped, and the catch-up fetches it from the log for the fold.
+        Return the sequence number up to which the catch-up must fetch.
         """
         catch_up = self._catch_up
         for live in [catch_up.take_early() for _ in range(len(catch_up.early))]:

@@ -31,18 +31,20 @@ _KEPT_PLACEMENTS = 256
 """The number of items that remain in `PartitionFold.placements` after the list is trimmed. The newest remain.
 
 The list is trimmed when the fold reaches an index entry, because that entry has a copy of the list. But the copy may
-lack the newest items: the log can store more messages while the entry is on its way from the indexer.
+lack the newest items: the log can store more messages while the entry is on its way from the indexer. That is why the
+list is not emptied.
 """
 _INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
-"""The interval between two index entries, in messages and in bytes. Reaching either limit is enough.
+"""The usual interval between two index entries, in messages and in bytes. Whichever is reached first counts.
 
-A reader starts from an index entry, so it reads up to about this much of the log before the record that it wants.
+A reader starts from an index entry, so it reads up to about this much of the log before the record that it wants. After
+a large entry, _LOG_BYTES_PER_INDEX_BYTE can make the interval longer.
 """
 _LOG_BYTES_PER_INDEX_BYTE = 10
-"""The minimum growth of a log between two index entries, as a multiple of the earlier entry's size.
+"""The growth of a log that is needed before the next index entry, as a multiple of the previous entry's size.
 
-For example, an entry of 1 MB is followed by at least 10 MB of messages. The index thus takes up at most a tenth of the
-log.
+For example, after an entry of 1 MB, the next is due only after 10 MB of messages. The index thus takes up at most about
+a tenth of the log. Entries that an indexer writes for other reasons, as on an idle log, ignore this limit.
 """
 _TRIMMED = b"trimmed:"
 """The prefix that marks an index entry whose `placements` list has been trimmed, and so is incomplete.
@@ -55,8 +57,9 @@ records that are not listed.
 class StreamFold(msgspec.Struct, array_like=True, gc=False):
     """The state of one stream, as computed from that stream's messages alone.
 
-    - `owner` is the (process, instance) that holds `fencing_token`, or None once it has released the stream.
-    - `is_shared` means that two replicas write the stream, so that it cannot be claimed.
+    - `owner` is the (process, instance) that holds `fencing_token`. It is None if the stream was never claimed, or if
+      its owner has released it.
+    - `is_shared` means that two replicas write the stream. Such a stream cannot be claimed.
     - `lead_tag` is the tag of the replica that appended last, which counts as the lead replica.
     """
 
@@ -71,8 +74,9 @@ class StreamFold(msgspec.Struct, array_like=True, gc=False):
 
         Leading records that the stream already has are skipped, so the new records are always the message's last ones.
 
-        An append that would leave a gap in the stream is ignored. That is not an error, because a leader election can
-        lose the preceding message. The writer then resends both messages.
+        An append is ignored if its fencing token differs from the stream's. It is also ignored if it would leave a gap
+        in the stream. A gap is not an error, because a leader election can lose the preceding message. The writer then
+        resends both messages.
         """
         if isinstance(attempt, Append):
             if attempt.fencing_token != self.fencing_token:
@@ -182,17 +186,17 @@ class PartitionFold(msgspec.Struct, array_like=True):
         return place_records(attempt, count, position, self.sequencing_time)
 
     def trim_placements(self) -> None:
-        """Shorten `placements` if it is long. Otherwise index entries would grow with every operator command."""
+        """Shorten `placements` if it is long, so that index entries do not grow with every operator command."""
         if len(self.placements) > _MAX_PLACEMENTS:
             self.placements = self.placements[-_KEPT_PLACEMENTS:]
             self.placed_from = self.placements[0].position
 
     def places(self, position: int) -> bool:
-        """Return whether `placements` covers a partition position: it is neither trimmed off nor beyond the end."""
+        """Return whether `placements` covers a partition position. The list covers `placed_from` up to `end`."""
         return self.placed_from <= position < self.end
 
     def is_fenced(self, entry: NatsLogEntry) -> bool:
-        """Return whether `entry` is known to be an append that the fold ignores for its outdated fencing token."""
+        """Return whether `entry` is known to be a fenced append, which is ignored because its token is outdated."""
         if not isinstance(attempt := entry.attempt, Append):
             return False
         first = self.first_fenced.get(attempt.stream, {}).get(attempt.fencing_token)

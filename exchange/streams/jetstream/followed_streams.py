@@ -1,4 +1,4 @@
-"""Manages a process's NATS subscriptions to single streams, if it needs only some streams of a partition.
+"""Manages the per-stream NATS subscriptions of a process that needs only some streams of a partition.
 
 A stream is *followed* while `FilteredTailer` receives its new messages and keeps its state up to date.
 """
@@ -36,8 +36,7 @@ class FollowedStreams:
         self._unchecked: deque[str] = deque()
         """A round-robin queue of idle streams. Each call of `has_lost_message` checks the next one for a lost message.
 
-        It has only streams that no subscriber in this process waits for. The other idle streams are checked in every
-        call.
+        An idle stream that has a subscriber in this process is not queued, because it is checked in every call.
         """
 
     def add(self, stream: str) -> None:
@@ -57,7 +56,11 @@ class FollowedStreams:
         await self._on_message(stream, message)
 
     def drop_unused(self, in_use: Iterable[str]) -> None:
-        """Unsubscribe from each stream that is not in `in_use` and has not been used since the previous call."""
+        """Unsubscribe from the streams that are no longer used.
+
+        A stream is kept if it is in `in_use` now, or was at the previous call. It is also kept if it has been passed to
+        `add` or `subscribe` since that call.
+        """
         recent, self._recent = self._recent, set(in_use)
         self._drop(self.subscribed - recent - self._recent)
 
@@ -75,7 +78,7 @@ class FollowedStreams:
         return self._connection.subjects.live_stream(self._log.partition, stream)
 
     async def has_lost_message(self, awaited: Collection[str], sequence_of: Callable[[str], int]) -> bool:
-        """Return whether the log has a message for one of the streams that never reached this process.
+        """Return whether a followed stream has lost a message: the log has it, but it never reached this process.
 
         Only idle streams are checked, which are those that have received nothing since the previous call. Every idle
         stream in `awaited` is checked, because a subscriber may be waiting for its messages. There can be many other

@@ -79,9 +79,9 @@ class HomeChecked:
 
 @dataclass(frozen=True, slots=True)
 class RoundTripsMeasured:
-    """A result of `Measure`: the round-trip time from the NATS server at the URL `link` to each server, by name.
+    """A result of `Measure`: the round-trip times from the NATS server at the URL `link` to each server.
 
-    The time is infinite for a server that did not answer in time.
+    The keys of `seconds` are server names. The time is infinite for a server that did not answer in time.
     """
 
     link: str
@@ -104,7 +104,10 @@ class SuspensionTried:
 
 @dataclass(frozen=True, slots=True)
 class Resumed:
-    """The result of `Resume`: this node's NATS server is running. It is not reported if the process was not found."""
+    """The result of `Resume`: this node's NATS server is running.
+
+    `Resume` has no result if it does not find the server's process.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +132,7 @@ class LinkTested:
 
 @dataclass(frozen=True, slots=True)
 class HandOverDue:
-    """A timer tick, at which the policy may make this node's NATS server step down as leader if it is slow."""
+    """A timer tick. If this node's NATS server is slow, the policy may now make it step down as leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +164,10 @@ Observation = (
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """Start to measure the round-trip times to `servers`. The results arrive later, as separate observations."""
+    """Start to measure the round-trip times to `servers`, and check that this node's own server answers promptly.
+
+    The results arrive later, as `RoundTripsMeasured` and `HomeChecked`.
+    """
 
     servers: list[str]
 
@@ -185,7 +191,7 @@ class Resume:
 
 @dataclass(frozen=True, slots=True)
 class SendBulletin:
-    """Send the health report on this node's NATS server to the nodes that run `servers`."""
+    """Send `bulletin`, which reports the health of this node's NATS server, to the nodes that run `servers`."""
 
     bulletin: Bulletin
     servers: list[str]
@@ -217,7 +223,11 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Wait for `seconds` before the next link test or leadership handover, whichever kind returned this action."""
+    """Wait for `seconds` before the next link test, or before the next leadership handover.
+
+    A pause that follows a link test delays only the next test of that link. A pause that follows a handover delays only
+    the next handover.
+    """
 
     seconds: float
 

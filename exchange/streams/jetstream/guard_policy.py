@@ -37,10 +37,12 @@ _LAGGING_ROUNDS = 5
 One check is not enough, because under load every follower lags for a moment now and then.
 """
 _HEARD_S = 4.0
-"""The timeout, in seconds, after which this node's server counts as unreachable from the other servers.
+"""The seconds without an answer through another server after which this node's server counts as unreachable.
 
-A server whose connections to the other servers are jammed still answers, although late. It disturbs the cluster, so it
-is suspended. An unreachable server is cut off or stopped. It disturbs nobody, and needs no suspension.
+The timeout tells two faults apart:
+- A server whose connections to the other servers are jammed still answers, although late. It disturbs the cluster, so
+  it is suspended.
+- An unreachable server is cut off or stopped. It disturbs nobody, and needs no suspension.
 """
 _PAUSE_S = 5.0
 """The seconds to wait before another leadership handover, or before retesting a network link that proved healthy."""
@@ -51,7 +53,10 @@ class _Peers:
 
     def __init__(self, server: str, partitions: Iterable[str], links: Iterable[str]) -> None:
         self.groups: dict[str, set[str]] = {partition: set() for partition in partitions}
-        """The servers that store each partition's log. This is cached, because a stalled leader could not report it."""
+        """The servers that store each partition's log. A set is empty until its servers are known.
+
+        The sets are remembered, because they are needed during a stall, when the leader may not answer.
+        """
         self._server = server
         self._answering: dict[str, list[str]] = {link: [] for link in links}
         """The other servers that answered the latest round-trip measurement in time, fastest first.
@@ -104,8 +109,8 @@ class _Peers:
 class GuardPolicy:
     """Decides when to suspend or resume this node's NATS server, and when to make it step down as leader.
 
-    `server` is the server's name, and `directory` is where it stores its data. `links` are the URLs of the other
-    servers through which the node measures its own.
+    `server` is the server's name, and `directory` is where it stores its data. The node measures its server from
+    outside, through other servers. `links` are their URLs.
     """
 
     def __init__(self, server: str, directory: str, partitions: Iterable[str], links: Collection[str]) -> None:
@@ -120,7 +125,10 @@ class GuardPolicy:
         self._peers = _Peers(server, partitions, links)
         self._suspension = StallPolicy()
         self._response: StallResponse | None = None
-        """What the node is doing about its stalled disk or congested network, or None if there is no such fault."""
+        """What the node is doing about its stalled disk or its network fault, or None if there is no such fault.
+
+        If the server was suspended, this stays SUSPENDED after the fault has ended, until the server is resumed.
+        """
         self._owes_resume = False
         """Whether this node has suspended its NATS server, and has yet to resume it.
 
@@ -139,7 +147,7 @@ class GuardPolicy:
 
     @property
     def is_sound(self) -> bool:
-        """Whether this node's disk and server are healthy, so that other nodes may count it towards a quorum."""
+        """Whether this node's disk and server are healthy. If so, other nodes may count the server towards a quorum."""
         return self._suspension.is_sound
 
     def list_unknown_groups(self) -> list[str]:
@@ -240,7 +248,7 @@ class GuardPolicy:
     def _seek_quorum(self, ended: events.RoundEnded, now: MonotonicSeconds) -> list[Action]:
         """Find out whether the other servers form a quorum for every log, and suspend or resume this node's server.
 
-        The question is skipped unless this node has a fault, or its server is suspended.
+        The quorum is checked only while this node has a disk or network fault, or its server is suspended.
         """
         if not self._suspension.needs_decision:
             return self._apply_decision(now)

@@ -45,13 +45,13 @@ The cache speeds up a binary search over the records, because the last ten steps
 batch.
 """
 _UNAVAILABLE_S = 15.0
-"""The seconds for which a failed read is retried. This is longer than a leader election takes."""
+"""The seconds for which a read is retried after a ConnectionError. This is longer than a leader election takes."""
 _RETRY_S, _CONNECTING_S = 0.1, 0.002
 _Result = TypeVar("_Result")
 
 
 class FoldedHistory(ABC):
-    """Computes the records of `partitions` from their log messages. A subclass reads those from NATS or a backup."""
+    """Computes the records of `partitions` from their logs. A subclass reads the logs from NATS or from a backup."""
 
     def __init__(self, partitions: Iterable[str]) -> None:
         self._cursors = {name: deque[PartitionFold](maxlen=_CURSORS) for name in partitions}
@@ -109,10 +109,10 @@ class FoldedHistory(ABC):
                     return
 
     def _read_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
-        """Yield one stream's runs of records, at least from the stream position `first` to `end`.
+        """Yield one stream's runs of records, from the stream position `first` to `end`.
 
-        Whenever a batch of the log has no record of the stream, use the index to skip ahead to the stream's next
-        record.
+        The runs may include records before and after that range. Whenever a batch of the log has no record of the
+        stream, use the index to skip ahead to the stream's next record.
         """
         fold = PartitionFold(partition)
         while True:
@@ -251,7 +251,8 @@ class JetStreamHistory(FoldedHistory):
 async def _capture(fold: PartitionFold | None, log: NatsLogReader) -> tuple[LogInfo, PartitionFold] | None:
     """Return the leader's info about a log, and the fold at the log's current end. Return None if there is no log.
 
-    `fold` is the result of an earlier call, if any. If it is recent enough, it is updated in place and returned.
+    `fold` is the fold that an earlier call returned, if any. If it is close enough to the log's end, it is updated in
+    place and returned.
     """
     try:
         info = await log.fetch_info()
@@ -323,8 +324,8 @@ class _Worker:
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self._stopping.set)
-        # Wait for the thread to end, unless this is that very thread, which cannot join itself. That can happen because
-        # the garbage collector may call this method on any thread.
+        # Wait for the worker's thread to end, unless this call is running on it: a thread cannot join itself. The call
+        # can run on any thread, because the garbage collector may make it.
         if threading.current_thread() is not self._thread:
             self._thread.join()
 

@@ -56,7 +56,8 @@ from exchange.telemetry.status import (
 _POLL_S = 0.1
 """The seconds without a message from a log's leader after which the indexer polls the leader for the log's end.
 
-The timeout is checked only twice a second. It is shorter than that, so in effect every log is polled twice a second.
+This timeout is checked only every half second, and has always expired by then. So in effect every log is polled twice a
+second.
 """
 _CHECK_S, _SUSPECT_S = 5.0, 3.0
 """The seconds between two checks of the logs, and the seconds for which a SuspectedLogError is retried."""
@@ -141,9 +142,9 @@ class _IndexedPartition:
             self._is_entry_due.set()
 
     def check_clock(self, now: MonotonicSeconds, accepts_clock: bool) -> None:
-        """Keep the log's clock current, by requesting an index entry if the log has been idle.
+        """Request an index entry if the log has been idle, so that readers get a fresh timestamp from the leader.
 
-        Also report when venue time starts or stops differing from the clock of the log's leader.
+        Also report when venue time starts or stops differing from the leader's clock.
         """
         clock = self.tailer.fold.clock
         # While the leader's clock looks wrong, write an index entry to an idle log every few seconds instead of every
@@ -162,10 +163,10 @@ class _IndexedPartition:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
     def check_excerpts(self, now: MonotonicSeconds) -> None:
-        """Schedule a rewrite of the excerpts, which are cached copies of the partition's commands and reference data.
+        """Request a rewrite of the excerpts if one is due. They are cached copies of commands and reference data.
 
-        A rewrite is due if the last write failed, or if retention is about to remove an excerpt. The excerpts are
-        written just before each index entry, so this requests an index entry.
+        A rewrite is due _EXCERPT_RETRY_S after a failed write, or when retention is about to remove an excerpt. The
+        method actually requests an index entry, because the excerpts are written just before each index entry.
         """
         is_retry_due = self.excerpt_failures.reason and now >= self._retry_excerpts_at
         if is_retry_due or has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
@@ -221,7 +222,10 @@ class _IndexedPartition:
         await store_in_index(connection, fold.partition, message)
 
     def check_end(self, now: MonotonicSeconds) -> None:
-        """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
+        """Raise LogError if the log has lost its last messages, as when an old backup has been restored.
+
+        The error is raised only once the leader has reported too short a log for _SHORTENED_S. Call this regularly.
+        """
         info, sequence = self.tailer.info, self.tailer.fold.sequence
         if info is None or info.state.last_seq >= sequence:
             self._shortened_at = None
@@ -231,10 +235,10 @@ class _IndexedPartition:
             raise self.tailer.log.missing_error(info.state.last_seq + 1, sequence + 1)
 
     async def stand_by_forever(self) -> None:
-        """Act as a backup for the indexers to which this partition is assigned.
+        """Stand by for the indexers to which this partition is assigned.
 
-        While their summaries show that they keep up with the log, this indexer does not read it. Otherwise it takes
-        over the reading and indexing. Call this only after the log has been read to its end.
+        While their summaries show that they keep up with the log, this indexer does not read it. Otherwise this indexer
+        takes over the reading and indexing. Call this only after the log has been read to its end.
         """
         tailer = self.tailer
         merger = self.merger = SummaryMerger(self.summarize_own())
@@ -310,8 +314,8 @@ class Indexer:
     ) -> None:
         """Create the indexer. It does not connect until `start`.
 
-        `on_logs_ready` is called once the logs exist, and before any other process may use them. Its argument is a
-        venue ID, derived from the time at which the command partition's log was created.
+        `on_logs_ready` is called once the logs exist, and before `is_ready` becomes true. Its argument is a venue ID,
+        derived from the time at which the command partition's log was created.
         """
         self._may_be_new = may_be_new
         self._on_logs_ready = on_logs_ready
@@ -338,7 +342,9 @@ class Indexer:
         self._connection.spawn(self._run(partitions, {self._connection.process, *indexers}))
 
     def watch_store(self, server: str, directory: Path, config: Path, name_indexer: Callable[[str], str]) -> None:
-        """Monitor this node's NATS server, and intervene if its disk is full or stalled, or if the server is slow.
+        """Monitor this node's NATS server, and intervene if its disk is stalled or the server is slow.
+
+        Also re-enable JetStream on the server once a full disk has room again.
 
         `directory` is the server's store, and `config` is its config file. `name_indexer` maps a server's name to the
         name of the indexer on the same node.
@@ -374,9 +380,8 @@ class Indexer:
     def _share_reading(self, indexers: set[str]) -> None:
         """Divide the reading of the partitions among the indexers.
 
-        Each partition is assigned to a few indexers. They read its log, and send a summary of its status to all other
-        indexers twice a second. An indexer to which the partition is not assigned reads the log only if those summaries
-        stop arriving.
+        Each partition is assigned to a few indexers, which read its log. Twice a second, they send a summary of its
+        status to the remaining indexers. Those read the log only if the summaries stop arriving or fall behind.
         """
         connection, wanted = self._connection, dict[str, list[_IndexedPartition]]()
         for name, assigned in assign_indexers(self._partitions, indexers).items():
@@ -398,9 +403,9 @@ class Indexer:
     async def _on_summaries(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             for summary in msgspec.msgpack.decode(message.data, type=list[Summary]):
-                # Ignore the summary if this indexer does not know the partition, or always reads it itself. Such a
-                # summary can arrive during the rollout of a new config, when the indexers disagree about who reads
-                # which partition.
+                # Ignore the summary if the partition is unknown here, or is assigned to this indexer. Such a summary
+                # can arrive during the rollout of a new config, when the indexers disagree about who reads which
+                # partition.
                 partition = self._partitions.get(summary.partition.name)
                 if partition is not None and partition.merger is not None:
                     partition.merger.add(summary)

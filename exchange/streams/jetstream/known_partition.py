@@ -34,8 +34,10 @@ class FoldListener(Protocol):
 class KnownPartition:
     """The state of one partition, as far as this process has read its log.
 
-    `fold` is the state of the whole partition, up to some message. `ahead` has the newer state of single streams, to
-    which later messages have already been applied. Do not keep a reference to `fold`, because it can be replaced.
+    `fold` is the state of the whole partition, up to some message. A later message may already have been applied to its
+    own stream alone. `ahead` has the newer state of each such stream.
+
+    Do not keep a reference to `fold`, because it can be replaced.
     """
 
     def __init__(self, connection: Connection, partition: str, listener: FoldListener) -> None:
@@ -54,7 +56,7 @@ class KnownPartition:
         return sequence
 
     def state_of(self, stream: str) -> StreamFold:
-        """Return a stream's latest known state. It may be stale unless this process receives that stream's messages."""
+        """Return a stream's latest known state. It may be stale if this process does not subscribe to the stream."""
         return self.ahead.cursor_of(self.fold, stream).state
 
     def sequence_of(self, stream: str) -> int:
@@ -64,7 +66,10 @@ class KnownPartition:
     # --- applying messages
 
     def apply(self, entry: NatsLogEntry) -> None:
-        """Apply the log's next message to the fold, and notify the listener. Ignore a repeated message."""
+        """Apply the log's next message to the fold. Ignore a message that the fold already has.
+
+        The listener is notified, unless it already got the message from `try_apply_ahead`.
+        """
         if entry.sequence <= self.fold.sequence:
             return
         runs = self.fold.apply(entry)

@@ -1,8 +1,9 @@
 """Creates a venue's logs, and checks that the logs and the servers are usable. Several indexers may do so at once.
 
-A deleted log must not be created again, because its positions would restart at 0. So a missing log must be told apart
-from the log of a new partition. For this, the command partition's log is created first. Each other log is added to a
-list in the command log's metadata once it exists. If a listed log is missing, it has been deleted, which is an error.
+A log can be missing because its partition is new, or because it has been deleted. A deleted log must not be created
+again, because its positions would restart at 0. To tell the two cases apart, the command partition's log is created
+first. Each other log is added to a list in the command log's metadata once it exists. If a listed log is missing, it
+has been deleted, which is an error.
 """
 
 import asyncio
@@ -138,10 +139,11 @@ async def store_in_index(connection: Connection, partition: str, data: bytes) ->
 
 
 async def fit_in_message(connection: Connection, partition: str, content: bytes, *, is_split: bool = False) -> bytes:
-    """Return the message to publish for `content`, which may exceed the server's size limit.
+    """Return the message to publish for `content`. The content may be too large for one message.
 
-    Normally that is `content` itself. But if it is too large, or if `is_split` is set, it is first stored in the log as
-    one or more parts. The result is then a small message, the head, that lists the sequence numbers of the parts.
+    Normally the result is `content` itself. But if it is too large, or if `is_split` is set, it is first stored in
+    the log as one or more parts. The result is then a small message, the head, that lists the sequence numbers of the
+    parts.
     """
     parts = split_into_parts(content, connection.max_payload, is_forced=is_split)
     sequences = [await store_in_index(connection, partition, part) for part in parts]
@@ -175,9 +177,11 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
 async def check_venue_id(connection: Connection) -> str:
     """Check that the existing logs belong to this venue, and store the configured venue ID if they have none.
 
-    Logs without a stored ID accept only their *derived* ID, which is computed from the creation time of the command
-    partition's log. Return the derived ID, or "" if there are no logs. Raises LogError, or ConnectionError if the
-    caller should retry.
+    The logs' *derived* ID is computed from the creation time of the command partition's log. If the config has an ID
+    and the logs have none, the configured ID must equal the derived ID.
+
+    Return the derived ID, or "" if the command partition has no log. Raises LogError, or ConnectionError if the caller
+    should retry.
     """
     log, configured = NatsLogReader(connection, COMMAND), connection.address.venue_id
     command = await _find_log(log)
@@ -194,8 +198,8 @@ async def check_venue_id(connection: Connection) -> str:
 async def prepare_logs(connection: Connection, partitions: Collection[str], may_be_new: bool = True) -> None:
     """Create the logs of new partitions, and check that no existing log is misconfigured, truncated or deleted.
 
-    If the cluster has no logs at all, they are created only if `may_be_new` is set. Raises LogError, or ConnectionError
-    if the caller should retry.
+    If the venue has no logs at all, they are created only if `may_be_new` is set and the config has no cluster
+    generation. Raises LogError, or ConnectionError if the caller should retry.
     """
     venue, logs = connection.address.venue, {name: NatsLogReader(connection, name) for name in partitions}
     command = await _find_log(logs[COMMAND])

@@ -22,7 +22,10 @@ from exchange.streams.moving import RemovedPart
 from exchange.streams.venue_time import VenueClock
 
 _MAX_PAYLOAD = MESSAGE_BYTES + ENVELOPE_BYTES
-"""The maximum size of a message, in bytes. Indexers refuse a server with a smaller `max_payload`, so it always fits."""
+"""The maximum size, in bytes, of a message that holds an index entry, a floor or a part of either.
+
+Every usable server accepts this size, because indexers refuse a server with a smaller `max_payload`.
+"""
 
 
 class LogBuilder:
@@ -99,9 +102,9 @@ class LogBuilder:
         return Append(self._fold.partition, run.stream, run.first, token, None, [(run.event_time, run.payloads)])
 
     def _pass_time(self, until: LogTimeNs) -> None:
-        """Add empty messages at intervals up to the time `until`, if that is long after the previous message.
+        """Add an empty message every MAX_CLOCK_STEP_NS, from the log's current time until just before `until`.
 
-        Otherwise readers would mistake the long pause between two timestamps for a jump of the clock.
+        Without these messages, readers would mistake a long pause between two timestamps for a jump of the clock.
         """
         if self._fold.clock.time:
             for time in range(self._fold.clock.time + MAX_CLOCK_STEP_NS, until, MAX_CLOCK_STEP_NS):
@@ -114,7 +117,11 @@ class LogBuilder:
         self._unindexed_messages, self._unindexed_bytes, self._index_bytes = 0, 0, len(content)
 
     def _split(self, content: bytes, is_forced: bool) -> bytes:
-        """Return `content` if it fits in one message. Otherwise add it in parts, and return a message listing them."""
+        """Return the message to add for `content`, which is an encoded index entry or floor.
+
+        Normally that is `content` itself. But if it is too large for one message, or if `is_forced` is set, it is first
+        added to the log as one or more parts. The result is then a head, the message that lists those parts.
+        """
         sequences = []
         for part in split_into_parts(content, _MAX_PAYLOAD, is_forced=is_forced):
             self._add(self._fold.clock.reading, MessageKind.INDEX, part)

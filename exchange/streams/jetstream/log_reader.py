@@ -55,7 +55,7 @@ _REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
 _STEP_FACTOR = 8
 """The growth factor of the step size when a reader searches the log for an index entry.
 
-The search goes backwards from the log's end in growing steps. Once it has gone too far, it bisects.
+The search goes backwards from the end of its range in growing steps. Once it has gone too far, it bisects.
 """
 _ANY_SUBJECT = ">"
 """The subject filter that matches every message.
@@ -75,7 +75,8 @@ _INFO_TIMEOUT_S, _READ_TIMEOUT_S = 1.0, 3.0
 _READ_SENDS = 12
 """The number of times that an unanswered read is sent before the reader gives up.
 
-NATS routes each send to a random server. That server may be on a failed host that the cluster has not noticed yet.
+NATS routes each send to a random server. That server may be on a host that has failed, if the cluster has not noticed
+the failure yet. After a recent lost read, `ResendPolicy` can add three quick sends to this number.
 """
 _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 """The retry interval in seconds, and the maximum retries, when a server lacks a message that is known to exist.
@@ -183,7 +184,8 @@ class NatsLogReader:
         self.reach = _REACH_MESSAGES
         """The maximum number of messages that a request with a subject filter may make a server scan.
 
-        A server stores nothing during a scan. `fetch_info` lowers this limit if the log's messages are large.
+        A scan must be short, because the server cannot store new messages until it ends. `fetch_info` lowers this limit
+        if the log's messages are large.
         """
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
@@ -192,7 +194,11 @@ class NatsLogReader:
         self._reported_servers: set[str] = set()
 
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
-        """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
+        """Ask the leader for the log's state.
+
+        Raises LogError if the JetStream stream is not this partition's log, and LogMissingError if it does not exist.
+        Raises ConnectionError while a restore or a move is filling the log, except in the process that makes the move.
+        """
         info = await self.fetch_info_while_restoring(timeout_s)
         if MOVING in info.config["metadata"]:
             if not self._connection.address.is_moving:
@@ -220,7 +226,10 @@ class NatsLogReader:
         return info
 
     def _check_identity(self, metadata: Mapping[str, str]) -> None:
-        """Raise LogError if `metadata` shows a log of another venue, partition or format, or one retired by a move."""
+        """Raise LogError if `metadata` shows a log of another venue, partition or format.
+
+        A log that a move has retired is refused too, except in the process that makes the move.
+        """
         required = log_metadata(self._connection.address, self.partition)
         if MOVED in metadata:
             if not self._connection.address.is_moving:
@@ -314,9 +323,10 @@ class NatsLogReader:
     async def _sample_all(self, first: int, subject: str | None, count: int) -> dict[str, list[NatsLogEntry]]:
         """Ask every running server for the same batch, and return the batches by server name.
 
-        If several servers are running and only one returns a message as malformed, that server's copy is damaged, and
-        is left out. A server cannot detect all damage itself. Its checksum does not cover the stored length of a
-        message's subject, and a wrong length makes the message look malformed.
+        Suppose that several servers are running, and that a message is malformed on only one of them. That copy of the
+        message is then damaged, and is left out of the server's batch. A server cannot detect all damage itself. Its
+        checksum does not cover the stored length of a message's subject, and a wrong length makes the message look
+        malformed.
         """
         running = 1 + (await self.fetch_info()).count_active_followers(LEASE_S)
         batches: dict[str, list[NatsLogEntry]] = {}
@@ -340,7 +350,7 @@ class NatsLogReader:
     async def fetch_copies(self, sequence: int) -> dict[str, NatsLogEntry | None]:
         """Fetch one message from every server that answers, and return the copies by server name.
 
-        The value is None for a server that lacks the message.
+        The value is None for a server that lacks the message, or whose copy is damaged.
         """
         batches = await self._sample_all(sequence, None, 1)
         return {
@@ -350,7 +360,10 @@ class NatsLogReader:
     async def fetch_merged(
         self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES
     ) -> list[NatsLogEntry]:
-        """Read a batch from every running server and merge the results, in case one server lacks a message."""
+        """Read a batch from every running server and merge the results, in case one server lacks a message.
+
+        The servers' batches can end at different messages. The result ends at the earliest of these.
+        """
         batches = {server: batch for server, batch in (await self._sample_all(first, subject, count)).items() if batch}
         if not batches:
             return await self.fetch(first, subject, count)
@@ -369,9 +382,12 @@ class NatsLogReader:
             log.warning("server lacks a message", partition=self.partition, server=server, sequence=sequence)
 
     async def fetch(self, first: int, subject: str | None = None, count: int = BATCH_MESSAGES) -> list[NatsLogEntry]:
-        """Return a batch of entries from sequence number `first`, optionally only those on `subject`.
+        """Return up to `count` entries, starting at the sequence number `first`.
 
-        The caller must know that such an entry exists. Raises NothingFoundError if the servers lack it.
+        If `subject` is given, return only entries on that subject. The result is not checked for missing messages.
+
+        The caller must know that at least one such entry exists. Raises NothingFoundError if the servers return none,
+        or LogError if the log has lost messages.
         """
         batch = {"batch": count} if count > 1 else {}
         for _ in range(_LAG_RETRIES):
@@ -396,8 +412,11 @@ class NatsLogReader:
     async def fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
         """Ask all servers for the message `first`, because one server's reply lacked it.
 
-        That server skipped the messages from `first` up to `end`. `end` is used only in the error if no server has the
-        message. `is_permanent` means that retention never removes the message, so it cannot be the explanation.
+        That reply skipped the messages from `first` to `end - 1`. `end` is used only in the text of an error. Set
+        `is_permanent` if retention never removes the message. The retention floor is then not checked.
+
+        If no server returns the message, this raises HistoryRemovedError if retention has removed it, ConnectionError
+        if some servers did not answer, and LogError otherwise.
         """
         copies = await self.fetch_copies(first)
         if intact := next((entry for entry in copies.values() if entry is not None), None):
@@ -432,7 +451,7 @@ class NatsLogReader:
     async def _join(self, message: Msg) -> bytes:
         """Return the content of an index entry or a floor. If it was stored in several parts, fetch and join them.
 
-        A part that cannot be fetched is left out. The caller notices that, because the result then fails to decode.
+        A part that the servers lack is left out. The caller notices that, because the result then fails to decode.
         """
         head = decode_head(message.data)
         return message.data if head is None else join_parts([await self._fetch_part(it) for it in head.sequences])
@@ -480,6 +499,9 @@ class NatsLogReader:
     async def check_complete(self, info: LogInfo) -> None:
         """Raise LogError if `info` shows that messages have been lost, as opposed to removed by retention.
 
+        This checks that the oldest message that retention keeps is still on some server. If the log has only one
+        replica, it also checks the number of messages.
+
         `info` describes only the leader's copy of the log. `NatsScrubber` checks the other servers' copies in the
         background.
         """
@@ -498,7 +520,10 @@ class NatsLogReader:
             )
 
     async def verify(self, sequence: int, time: LogTimeNs) -> None:
-        """Raise LogError unless the log still has the message at `sequence`, with the timestamp `time`."""
+        """Check that the log still has the message at `sequence`, with the timestamp `time`. Raise LogError if not.
+
+        If `sequence` is 0, nothing is checked.
+        """
         if not sequence:
             return
         (entry,) = await self.fetch_next(sequence - 1, sequence)
@@ -513,9 +538,9 @@ class NatsLogReader:
     ) -> PartitionFold:
         """Return the partition's state (its fold) from the last index entry for which `accepts` is true.
 
-        `accepts` must be true up to some point in the log, and false after that point. For example, `lambda fold:
-        fold.end <= position` finds the fold from which to read `position`. If no index entry qualifies, return the fold
-        at the retention floor. Raises HistoryRemovedError if the point is below that floor.
+        `accepts` must be true up to some point in the log, and false after that point. For example, the test `fold.end
+        <= position` finds the fold from which to read `position`. Raises HistoryRemovedError if that point is below the
+        retention floor. Otherwise, if no index entry qualifies, return the fold at the floor.
 
         Only the entries between the sequence numbers `after` and `before` are searched. The search starts at the upper
         end, and its cost is logarithmic in the distance that it has to go back.
@@ -564,9 +589,10 @@ class NatsLogReader:
         return None if entry is None else await self._decode_entry(entry)
 
     async def _get_entry(self, first: int, last: int | None = None) -> Msg | None:
-        """Return the first index entry from sequence number `first` to `last`, or None.
+        """Return the first index entry at or after the sequence number `first`, or None if there is none.
 
-        The index subject also carries other messages, which are skipped: excerpts, and the parts of split messages.
+        If `last` is given, the search stops after that sequence number. The index subject also carries other messages,
+        which are skipped: excerpts, and the parts of split messages.
         """
         while found := await self._get(seq=first, next_by_subj=self._index_subject):
             if last is not None and _sequence_of(found[0]) > last:

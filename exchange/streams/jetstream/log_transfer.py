@@ -1,9 +1,9 @@
 """Copies a cluster's logs to the files of a backup, and from there into an empty cluster (decision 227).
 
-A restore flags each log as incomplete in its metadata, until all logs are complete. No process reads a flagged log. The
-restore publishes each message together with the log's expected last sequence number, so the server rejects a duplicate
-or a gap. An interrupted restore can thus be run again, and continues where each log ends. A move fills a cluster in the
-same way.
+A restore flags each log as incomplete in its metadata, until all logs are complete. The venue's processes refuse a
+flagged log. The restore publishes each message together with the log's expected last sequence number, so the server
+rejects a duplicate or a gap. An interrupted restore can thus be run again, and continues where each log ends. A move
+fills a cluster in the same way.
 """
 
 import asyncio
@@ -57,7 +57,10 @@ from exchange.streams.moving import MoveNote, encode_note
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024
-"""The most messages and bytes that a restore publishes to a log before it waits for an acknowledgement."""
+"""The size, in messages and in bytes, at which a restore stops publishing to a log and waits for an acknowledgement.
+
+Reaching either limit is enough.
+"""
 _MAX_IN_FLIGHT = 2
 """The maximum number of bulk reads or writes in flight at once, over all logs.
 
@@ -98,7 +101,8 @@ class Transfer:
     async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
         """Run a request, and retry it after transient errors for up to `wait_s`.
 
-        Raises LogError. Its `retryable` flag is set if the cluster was unavailable.
+        Raises LogError. Its `retryable` flag is set if the cluster was unavailable. If this process has tried to
+        connect and has never reached the cluster, the error is raised without a retry.
         """
         connection, loop = self._connection, asyncio.get_running_loop()
         deadline = loop.time() + self._wait_s
@@ -151,7 +155,7 @@ class LogSaver(Transfer):
         """
         # Choose where each saved log starts (its retention floor) before choosing where it ends (the cut). Retention
         # raises a floor only after a newer checkpoint or journal state has replaced the older records. The backup must
-        # include that checkpoint or state, and only a cut that is chosen afterwards is sure to.
+        # include that checkpoint or state. Choosing the cut last ensures that it does.
         floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
         ends = await self._find_cut(writers)
         # Save all logs concurrently. Otherwise retention could purge one log while the others are being saved.
@@ -244,8 +248,8 @@ class LogSaver(Transfer):
     async def _compare(self, log: NatsLogReader, file: SavedFile, batch: Batch, origin: Origin) -> None:
         """Raise LogChangedError if a saved batch of messages differs from the same messages in the cluster.
 
-        Only the writers' messages (attempts) are compared. A backup does not copy other messages, such as index
-        entries, unchanged.
+        Only the writers' messages (attempts) are compared, because a backup rewrites all others, such as index entries.
+        Nothing is compared if `batch.original` is 0, or if the cluster lacks any of the messages.
         """
         saved = [entry for entry in map(SavedMessage.parse, file.read(batch)) if entry.attempt is not None]
         if not saved or not batch.original:
@@ -319,7 +323,7 @@ class LogRestorer(Transfer):
         return LogTimeNs(int(mark.removeprefix(f"{backup_id} ")))
 
     async def check_server(self, record_bytes: int) -> None:
-        """Raise LogError unless the servers can store records of this size."""
+        """Raise LogError if the connected server has JetStream disabled, or cannot take a record of `record_bytes`."""
         await self._retry(partial(check_server, self._connection, record_bytes))
 
     async def mark(self, action: str, partition: str, marks: Mapping[str, str]) -> None:
@@ -337,7 +341,10 @@ class LogRestorer(Transfer):
         await self._retry(partial(configure_log, self._connection, action, self._logs[partition], marked))
 
     async def delete(self, partition: str) -> None:
-        """Delete a log that is only partly filled, if it exists. Raises LogError."""
+        """Delete a partition's log, if it exists. Raises LogError.
+
+        This is meant for a partly filled log, but does not check that the log is incomplete.
+        """
         await self._retry(partial(delete_log, self._connection, self._logs[partition]))
 
     async def store(self, messages: Mapping[str, Sequence[SavedMessage]]) -> None:

@@ -55,7 +55,8 @@ class Append(_Attempt, frozen=True, tag=1):
 class Claim(_Attempt, frozen=True, tag=2):
     """Makes the sender the stream's owner, if `fencing_token` is higher than that of every earlier claim.
 
-    `process` is the sender's name, and `instance` tells it apart from other runs of the same process.
+    A claim has no effect on a stream that replicas write (see `Share`). `process` is the sender's name, and `instance`
+    tells it apart from other runs of the same process.
     """
 
     fencing_token: _Unsigned
@@ -73,7 +74,10 @@ class Release(_Attempt, frozen=True, tag=3):
 
 
 class Share(_Attempt, frozen=True, tag=4):
-    """Declares that a pair of replicas writes the stream. From then on, no process can claim it."""
+    """Declares that a pair of replicas writes the stream. From then on, no process can claim the stream.
+
+    The message has no effect on a stream that has ever been claimed.
+    """
 
 
 class Difference(_Attempt, frozen=True, tag=5):
@@ -86,7 +90,10 @@ class Difference(_Attempt, frozen=True, tag=5):
 
 
 class Skip(_Attempt, frozen=True, tag=6):
-    """Makes a restored partition jump to `position`. The skipped positions become a lost range (decision 85)."""
+    """Makes a partition jump to `position`. The skipped positions become a lost range (decision 85).
+
+    Only a restore or a move writes this message.
+    """
 
     position: int
 
@@ -106,8 +113,9 @@ def decode_attempt(data: bytes) -> Attempt | None:
 
 
 class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
-    """One decoded message of a log, with the sequence number and the timestamp that the leader assigned to it.
+    """One decoded message of a log.
 
+    - `sequence` and `time` were assigned by the leader. After a restore or a move, `time` is the original timestamp.
     - `size` is in bytes. For an index entry that is stored in several parts (`parts.py`), it is their total size.
     - `attempt` is what a writer has tried to do. It is None for an indexer's message, or for a malformed one.
     - `is_index` is true for an index entry.

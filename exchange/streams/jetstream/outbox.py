@@ -34,9 +34,15 @@ from exchange.streams.jetstream.publication import JetStreamPublication
 from exchange.telemetry.log import logger
 
 RESEND_S = 0.5
-"""The resend timeout, in seconds. If no sent record becomes durable for this long, all records in flight are resent."""
+"""The resend timeout, in seconds. When it expires, all records in flight are resent.
+
+The timer restarts whenever all of one stream's records in the oldest round have become durable.
+"""
 _WINDOW_ROUNDS, _ROUND_BYTES = 2, 1024 * 1024
-"""The maximum number of rounds in flight, and the size limit of a round in bytes. A round is a batch of messages."""
+"""The maximum number of rounds in flight, and the size in bytes at which a round is full.
+
+A round is a batch of messages that are sent together.
+"""
 ROUND_STREAMS = 64
 """The maximum number of streams in one round, which is a batch of messages that are sent together.
 
@@ -124,14 +130,14 @@ class Outbox:
     # --- for publications
 
     def schedule(self, publication: JetStreamPublication) -> None:
-        """Send a publication's unsent records after this event loop iteration, or later if too much is in flight."""
+        """Send a publication's unsent records after this event loop iteration, or later if `flush` holds them back."""
         self._unsent[publication] = None
         if not self._is_flush_due:
             self._is_flush_due = True
             self._loop.call_soon(self.flush)
 
     def report_difference(self, publication: JetStreamPublication, position: int) -> None:
-        """Log that the two replicas have computed different records, and tell the indexers, which report it."""
+        """Log that the two replicas have computed different records, and publish a `Difference` for the indexers."""
         log.error("replicas differ", partition=publication.partition, stream=publication.name, stream_position=position)
         self.send(Difference(publication.partition, publication.name, position))
 
@@ -140,7 +146,7 @@ class Outbox:
         self._connection.fail(error)
 
     async def wait_for_progress(self) -> None:
-        """Wait until this process has read more messages from the partition's log."""
+        """Wait until this process has read more messages from the partition's log, or until a read has failed."""
         await self._tailer.known.wait_for_change()
 
     # --- for the tailer
@@ -167,8 +173,8 @@ class Outbox:
                 self._progressed[publication] = None
             return
         publication.mark_lost()
-        # The stream has been claimed with a newer fencing token. Notify the writer only if another client made that
-        # claim. It can also be this client's own claim, for a new publication.
+        # The stream has been claimed with a newer fencing token. This client may have made that claim itself, for a new
+        # publication. Notify the writer only if another client made it.
         if state.owner != (self._connection.process, self._connection.instance):
             if not publication.is_released:
                 log.warning("stream lost to another owner", partition=publication.partition, stream=stream)
@@ -237,10 +243,10 @@ class Outbox:
                     self._backlog[publication] = self._unsent.pop(publication)
 
     def _add_from_backlog(self, waiting: _Waiting) -> _Waiting:
-        """Return the streams to send next: the longest-waiting streams of broadcasts (`_backlog`), and then `waiting`.
+        """Return the streams to send next: the first streams in `_backlog`, followed by those in `waiting`.
 
-        The broadcasts may always fill half of a round's ROUND_STREAMS, and more if `waiting` leaves room. So they
-        finish even if many other streams are waiting.
+        `_backlog` has the streams of broadcasts. They may always take half of the ROUND_STREAMS places in a round, and
+        more if `waiting` leaves room. So a broadcast finishes even if many other streams are waiting.
         """
         room = max(ROUND_STREAMS - len(waiting), ROUND_STREAMS // 2)
         oldest: _Waiting = {}
@@ -306,6 +312,8 @@ class Outbox:
         Nothing should be resent to such a leader. It cannot commit the messages, and they would delay its recovery.
         When the server rejoins the cluster, it must discard its uncommitted messages before it catches up, and it
         discards only about one per second.
+
+        Return False if no leader answers.
         """
         with suppress(ConnectionError):
             return (await self._tailer.log.fetch_info(RETRY_S)).is_leader_isolated(RESEND_S)

@@ -1,8 +1,8 @@
 """Splits an index entry or a retention floor that is too large for one NATS message. Sans-I/O.
 
 The *parts* are stored as separate messages on the index subject. A small *head*, which lists their sequence numbers, is
-stored in place of the index entry or floor. The index subject thus carries several kinds of message. To tell them from
-index entries, parts, heads and excerpts each start with their own prefix.
+stored in place of the index entry or floor. The index subject thus carries several kinds of message. Parts, heads and
+excerpts each start with their own prefix, so that a reader can tell them from index entries.
 """
 
 import msgspec

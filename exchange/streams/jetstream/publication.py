@@ -98,9 +98,10 @@ class JetStreamPublication(Publication):
     # --- the writer's interface
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Queue the stream's next records for sending. Do nothing if another process has taken over the stream.
+        """Queue the stream's next records for sending. Do nothing if a newer claim has taken the stream.
 
-        Records at positions that the stream already has are not sent.
+        Records at positions that the stream already has are not appended again. They are sent only if they share a run
+        with a new record.
         """
         assert not self.starts_at_end, "staged before the end was known"
         if self.lost or not payloads:
@@ -137,7 +138,8 @@ class JetStreamPublication(Publication):
     def continue_from(self, position: StreamPosition) -> None:
         """Discard the staged records and continue at `position`.
 
-        Only clocks may call this, because it also declares that all records of the stream are identical.
+        Call this only for a stream whose records are all identical, such as clock ticks. After this call, `rewind`
+        drops staged records that would leave a gap, instead of resending them.
         """
         self.restart(position)
         self._identical_records = True
@@ -153,7 +155,7 @@ class JetStreamPublication(Publication):
     # --- the engine's interface
 
     def open(self, state: StreamFold) -> None:
-        """Start sending, once the log shows that this process may write the stream, as its owner or as a replica."""
+        """Start sending. The caller must have seen in the log that this process may write the stream."""
         self.is_open, self.fencing_token = True, state.fencing_token
         if self.starts_at_end:
             self.starts_at_end, self.next = False, StreamPosition(state.end)
@@ -183,7 +185,10 @@ class JetStreamPublication(Publication):
 
     @property
     def unsent_since(self) -> MonotonicSeconds | None:
-        """The monotonic time at which the oldest unsent record was staged, or None if there is nothing to send."""
+        """The monotonic time at which the oldest unsent record was staged.
+
+        It is None if there is no unsent record, or if the publication is not open.
+        """
         return self._unsent[0].staged_at if self._unsent and self.is_open else None
 
     @property
@@ -195,13 +200,16 @@ class JetStreamPublication(Publication):
         return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
 
     def summarize_unsent(self) -> tuple[bytes, bytes, int] | None:
-        """Return a cheap fingerprint of the unsent records, to find streams that are about to send the same records."""
+        """Return a cheap fingerprint of the unsent records, or None if there are none.
+
+        The caller uses it to find streams that are about to send the same records.
+        """
         if not self._unsent:
             return None
         return self._unsent[0].payloads[0], self._unsent[-1].payloads[-1], self.retained_bytes
 
     def take_message(self) -> Append:
-        """Take as many unsent records as fit in one message, and return that message."""
+        """Take as many unsent runs as fit in MESSAGE_BYTES, but at least one, and return them as one message."""
         first, size = self._unsent[0].first, 0
         runs: list[tuple[LogTimeNs, list[bytes]]] = []
         while self._unsent and (not runs or size + self._unsent[0].size <= MESSAGE_BYTES):
@@ -215,7 +223,7 @@ class JetStreamPublication(Publication):
         return not self._retained or self._retained[0].first >= end
 
     def rewind(self) -> None:
-        """Queue all records that are not durable yet for a resend, because a message may have been lost."""
+        """Mark all buffered records as unsent again, because a message may have been lost."""
         if self._identical_records and self.gap_at is not None:
             # The writer is a clock, and its tick is at a position beyond the stream's end, so the tick cannot be
             # appended. Drop the tick instead of resending it. Nothing is lost, because all ticks are identical and

@@ -14,10 +14,11 @@ from exchange.runtime.times import MonotonicSeconds
 _MEMORY_S = 10.0
 """The seconds for which one slow or lost read keeps affecting the timeouts of later reads."""
 _EARLY_WAITS_S = (0.02, 0.02, 0.04)
-"""The timeouts, in seconds, of three quick extra tries. After a recent lost read, each new read starts with these.
+"""The timeouts, in seconds, of three quick extra tries that a read starts with if a recent read was lost.
 
 While a link between servers flaps, a share of all reads is lost. An operator command makes dozens of reads in a row, so
-a full timeout for each lost read would add up.
+a full timeout for each lost read would add up. After slow replies, `plan_waits` lengthens these timeouts, or leaves the
+extra tries out.
 """
 _LOST_S = 0.2
 """The threshold, in seconds, for counting a read as lost.

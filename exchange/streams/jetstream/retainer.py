@@ -52,13 +52,13 @@ _MIN_POLL_S, _MAX_POLL_S = 2, 60
 _PURGE_MESSAGES = 10_000
 """The base size of one purge request, in sequence numbers. `_purge` uses larger requests on a long log.
 
-A large purge is split into several requests, because a server stores no new message while it handles one.
+A server cannot store new messages while it handles a purge request. So a large purge is split into several requests.
 """
 _STEPS = 16
 """The divisor that sets the minimum size of a purge: about 1/_STEPS of the messages that a long log keeps.
 
-Smaller, more frequent purges would waste work. Even for a small purge, the server reads every file that contains the
-subject.
+Smaller, more frequent purges would waste work. Even for a small purge, the server reads every file that has messages on
+the purged subject.
 """
 INLINE_FLOOR_BYTES = 4096
 """The maximum size, in bytes, of a retention floor that is stored as a single message.
@@ -83,14 +83,17 @@ class _Needed:
     streams: dict[str, int] = field(default_factory=dict)
 
     def is_after(self, fold: PartitionFold) -> bool:
-        """Return whether the log may be removed up to `fold`, because all needed records come later."""
+        """Return whether all needed records come after `fold`. If so, the log may be removed up to `fold`."""
         if self.position is not None and fold.end > self.position:
             return False
         return all(fold.end_of(stream) <= first for stream, first in self.streams.items())
 
 
 class NatsRetainer:
-    """Periodically removes old messages from all logs. Every indexer runs one, and they can safely overlap."""
+    """Periodically removes old messages from every log except the command partition's.
+
+    Every indexer runs one retainer. Several can safely work at the same time.
+    """
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
         self.retention = retention
@@ -109,9 +112,9 @@ class NatsRetainer:
                 continue
             try:
                 for tailer in self._tailers.values():
-                    # This indexer's state of a partition is stale while other indexers read that partition for it.
-                    # Refresh the state first. Retention uses one cutoff time for all partitions, and computing that
-                    # time needs the current state of each.
+                    # A tailer is paused while other indexers read its partition, so its state is stale. Refresh that
+                    # state first. Retention uses one cutoff time for all partitions, and computing that time needs the
+                    # current state of each.
                     if tailer.is_paused:
                         await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
@@ -193,7 +196,8 @@ class NatsRetainer:
     async def _purge(self, tailer: LogTailer, purged: Floor, floor: Floor) -> None:
         """Remove the messages below `floor`. `purged` is the floor of the previous purge.
 
-        The message at the floor itself stays, because readers fetch it to check that the log has not been replaced.
+        The permanent streams stay, and so do the latest records of each session journal (`Floor.tails`). The message at
+        the floor itself also stays, because readers fetch it to check that the log has not been replaced.
         """
         reader, size = tailer.log, _PURGE_MESSAGES + 2 * _measure_step(tailer, floor.fold)
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
@@ -256,7 +260,8 @@ def _correct_time(fold: PartitionFold, steps: Sequence[Placement]) -> UtcNs:
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
     """Return the time before which this partition's records may be removed.
 
-    This is `cutoff`, or the time of the oldest record that a checkpoint needs, whichever is earlier.
+    This is `cutoff`, or the time of the oldest record that a checkpoint needs, whichever is earlier. If retention
+    has already removed a needed record, the result is 0, so that nothing more is removed.
     """
     if needed.is_after(tailer.fold):
         return cutoff

@@ -33,7 +33,7 @@ _HEADER = struct.Struct("<qBI")
 _FOOTER = struct.Struct("<II")
 """The last bytes of a file: the size and the CRC-32 of its table."""
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
-"""The maximum size of a batch, in messages and in bytes. A batch ends with the message that reaches either limit."""
+"""The size at which a batch is full, in messages and in bytes. It ends with the message that reaches either limit."""
 
 
 class MessageKind(IntEnum):
@@ -53,7 +53,10 @@ class SavedMessage(NamedTuple):
     data: bytes
 
     def parse(self) -> NatsLogEntry:
-        """Decode the message into a log entry, the same one that a reader would get from the log after a restore."""
+        """Decode the message into a log entry.
+
+        Unlike `NatsLogReader.parse`, this never sets `is_malformed`, and `size` is always the size of this one message.
+        """
         attempt = decode_attempt(self.data) if self.kind == MessageKind.ATTEMPT else None
         return NatsLogEntry(self.sequence, self.time, len(self.data), attempt, self.is_index)
 
@@ -69,7 +72,8 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
     The batch has the `count` messages after the sequence number `after`. An index entry always has a batch to itself.
 
     A backup renumbers its messages. `original` is the sequence number that the batch's first message had in the
-    cluster. It is 0 for the messages that store the retention floor, and for the messages before those.
+    cluster. It is 0 for the messages that store the retention floor, and for the messages before those. It is also 0
+    throughout a file that has no stored table.
     """
 
     after: int
@@ -87,13 +91,14 @@ class Batch(msgspec.Struct, array_like=True, gc=False):
 
 
 class Origin(msgspec.Struct, array_like=True, frozen=True):
-    """Says which log of the cluster a backup was taken from, and how much of that log the backup has.
+    """Describes the cluster's log that a backup was taken from, and how much of that log the backup has.
 
-    `floor` is the sequence number of the log's retention floor, and `last` is that of the last saved message. Both are
-    in the cluster's numbering.
+    `generation` is the cluster generation, which changes with each restore or move. `floor` is the sequence number
+    below which retention removes messages, and `last` is that of the last saved message. Both are in the cluster's
+    numbering.
 
-    Each backup also spot-checks a few older saved messages against the cluster. The next backup continues that check
-    after the sequence number `rechecked`, which is in the backup's own numbering.
+    Each incremental backup also spot-checks a few older saved messages against the cluster. The next backup continues
+    that check after the sequence number `rechecked`, which is in the backup's own numbering.
     """
 
     generation: int
@@ -114,7 +119,8 @@ class Table(msgspec.Struct, array_like=True):
     """The table of contents at the end of a backup file. It lists the file's batches of messages.
 
     `last` is the sequence number of the file's last message. `floor` is the sequence number of the message that stores
-    the retention floor, or 0 if there is none. `origin` is valid only in the last file of a log.
+    the retention floor, or 0 if there is none. That message can be in an earlier file. `origin` is valid only in the
+    last file of a log.
     """
 
     last: int
@@ -128,7 +134,10 @@ class Table(msgspec.Struct, array_like=True):
         return self.batches[-1].offset + self.batches[-1].size if self.batches else len(_MAGIC)
 
     def add(self, message: SavedMessage, original: int) -> bytes:
-        """Add the next message to the table, and return the bytes that the caller must write to the file."""
+        """Add the next message to the table, and return the bytes that the caller must write to the file.
+
+        If the message starts a new batch, `original` is stored as `Batch.original`.
+        """
         encoded = _HEADER.pack(message.time, message.kind, len(message.data)) + message.data
         if message.is_index or not self._has_room(original):
             self.batches.append(Batch(self.last, self.end_offset, original, message.is_index))
@@ -152,8 +161,8 @@ class Table(msgspec.Struct, array_like=True):
 class SavedFileWriter:
     """Writes one file of a backup. The file's first message gets the sequence number `after + 1`.
 
-    If an earlier file stores the log's retention floor, `floor` is the sequence number of that message. Otherwise
-    `floor` is 0.
+    `floor` is the sequence number of the message that stores the log's retention floor, if an earlier file has that
+    message. Otherwise `floor` is 0.
     """
 
     def __init__(self, file: BinaryIO, after: int, floor: int) -> None:

@@ -7,7 +7,7 @@ sequence numbers, so it rewrites those too. No record's position or time changes
 
 Excerpts are not saved, because they only cache other messages. The indexers write new ones after a restore.
 
-A file never changes, so the next backup reuses the old files and adds new ones (decision 267).
+A file never changes, so the next backup can reuse the old files and add new ones (decision 267).
 """
 
 from bisect import bisect_left, bisect_right
@@ -58,8 +58,8 @@ FILE_BYTES = 32 * 1024 * 1024
 SMALL_FILE_BYTES = 256 * 1024
 """The minimum size that the last file of a backup must have for the next backup to reuse it.
 
-The next backup copies the messages of a smaller file into a new file, and appends to that. Otherwise frequent backups
-would leave many small files.
+If the file is smaller, the next backup copies its messages into a new file, and appends to that. Without this rule,
+frequent backups would leave many small files.
 """
 
 CreateFile = Callable[[str], AbstractContextManager[BinaryIO]]
@@ -232,7 +232,7 @@ class SavedLog:
         return join_parts([part.data for part in parts])
 
     def read_below_floor(self) -> Iterator[ReadRun]:
-        """Yield the records that remain below the retention floor because their streams are permanent."""
+        """Yield the records of the permanent streams that are below the retention floor."""
         messages = chain.from_iterable(self.read_batches(0))
         for placement in self.floor.fold.placements:
             attempt = next((it.parse().attempt for it in messages if it.sequence == placement.sequence), None)
@@ -258,7 +258,7 @@ class SavedLog:
         return self._read_index_entry(entry) if entry else copy_fold(self.floor.fold)
 
     def _find_index_entry(self, sequence: int) -> int:
-        """Return the sequence number of the last index entry up to `sequence`, or 0."""
+        """Return the sequence number of the last index entry at or before `sequence`, or 0 if there is none."""
         while sequence > self.floor.fold.sequence:
             _, batch = self.locate(sequence)
             if batch.is_index:

@@ -89,7 +89,10 @@ class ServerGuard:
         return self._policy.stall
 
     def start(self) -> None:
-        """Start the monitoring tasks. They run until the connection closes, and then resume the server if suspended."""
+        """Start the monitoring tasks, which run until the connection closes.
+
+        If the guard has suspended the server, it resumes the server when these tasks end.
+        """
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
         connection.spawn(self._play_rounds())
@@ -102,7 +105,7 @@ class ServerGuard:
             connection.spawn(self._check_forever(events.LinkTestDue(view.url)))
 
     def list_slow_servers(self) -> list[SlowServer]:
-        """Return the servers that this node and the others have found slow."""
+        """Return the NATS servers that are slow. Each node judges its own server, and tells the other nodes."""
         return self._policy.list_slow_servers(time.monotonic())
 
     async def _step(self, observation: events.Observation) -> None:
@@ -174,7 +177,7 @@ class ServerGuard:
             await self._step(due)
 
     async def _look_up_groups(self, view: Viewpoint) -> None:
-        """Find out which servers store each log, by asking through the connection `view` to another node's server.
+        """Find out which servers store each log. Ask through `view`, which is a connection to another node's server.
 
         This is a fallback. The guard normally gets the same information from the indexer's own requests to the leaders.
         But if this node's network is slow from the start, those requests may never be answered.

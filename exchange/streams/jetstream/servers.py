@@ -39,11 +39,11 @@ _HEAD_START_S = 0.25
 """The delay before the next server is tried in parallel, if the attempt on the previous server has not finished."""
 _SURVEY_TIMEOUT_S = 1.0
 _SURVEY_REQUEST = b"{" + b" " * 1500 + b"}"
-"""The payload of the first request in a survey, which tests whether the leaders can be reached through a server.
+"""The payload of the first request in a survey. A survey tests whether the leaders can be reached through a server.
 
-It is padded to fill a network packet, so that the survey fails on a network path that drops large packets. Padding one
-request is enough, because the later requests wait behind it on the same TCP connection. Padding them all would be
-costly, because each request is forwarded to every server.
+The payload is padded to fill a network packet, so that the survey fails on a network path that drops large packets.
+Padding one request is enough, because the later requests wait behind it on the same TCP connection. Padding them all
+would be costly, because each request is forwarded to every server.
 """
 _CANCEL_RETRY_S = _DISCARD_TIMEOUT_S = 0.05
 log = logger()
@@ -126,7 +126,7 @@ class ServerChooser:
     is dropped if nothing has arrived from its server for `silence_s`.
 
     `on_closed` is called when any connection closes. `on_denied` is called when a server denies permission for a
-    subject.
+    subject, except for the harmless denials that `_handle_error` lists.
     """
 
     def __init__(
@@ -150,7 +150,7 @@ class ServerChooser:
         self._survey_ids = itertools.count()
 
     async def connect(self, lost: str | None) -> ServerLink:
-        """Connect to the first server through which a partition's leader can be reached.
+        """Connect to the first server through which the leader of at least one partition can be reached.
 
         If no server reaches a leader, use the first server that accepts the connection.
 
@@ -158,7 +158,8 @@ class ServerChooser:
         leaders, because it must be quick: if this process stays disconnected for long, other processes take over its
         streams.
 
-        Raises ConnectionError if no server accepts, and StreamClientError if retrying cannot succeed.
+        If every server fails, this raises ConnectionError. It raises StreamClientError instead if one of the failures
+        is permanent, such as a wrong password. A server that is too old raises StreamClientError at once.
         """
         links = [ServerLink(url) for url in sorted(self._address.servers, key=lambda url: url == lost)]
         needs_survey = lost is None and len(links) > 1
@@ -188,8 +189,9 @@ class ServerChooser:
     async def find_better(self, current: ServerLink) -> ServerLink | None:
         """Connect to a better server than `current`, or return None if there is none.
 
-        A server is better if more partitions' leaders can be reached through it. A tie goes to the preferred server,
-        which is the first one in the configured list.
+        A server is better if it reaches every leader that `current` reaches, and at least one more. The preferred
+        server, which is the first in the configured list, also wins a tie, provided that it reaches at least one
+        leader.
         """
         servers, reached = self._address.servers, await self._survey(current)
         is_complete = len(reached) == len(self._address.partitions)
@@ -212,7 +214,8 @@ class ServerChooser:
     async def _survey(self, link: ServerLink, enough: int | None = None) -> set[str]:
         """Send a request to each partition's leader through `link`, and return the partitions whose leaders answer.
 
-        If `enough` is given, stop waiting once that many leaders have answered.
+        An answer counts only if it shows that its sender has a quorum (`LogInfo.shows_quorum`). If `enough` is given,
+        stop waiting after that many such answers.
         """
         partitions, inbox = self._address.partitions, f"{self._inbox}.survey.{next(self._survey_ids)}"
         answers: dict[str, bool] = {}
@@ -327,9 +330,10 @@ def _shows_leader(reply: bytes) -> bool:
 async def _choose(
     links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], accepts_any: bool = False
 ) -> ServerLink | None:
-    """Return the first link for which `passes` returns True, and close all other links.
+    """Choose a link with `_find_first`, and close all other links.
 
-    If no link passes and `accepts_any` is set, return any link that has connected.
+    If `passes` returns False for every link, the result is None. With `accepts_any`, it is then the first link that is
+    connected, if there is one.
     """
     try:
         chosen = await _find_first(links, passes)
@@ -345,9 +349,10 @@ async def _choose(
 async def _find_first(
     links: Iterable[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]]
 ) -> ServerLink | None:
-    """Return the first link for which `passes` returns True, or None.
+    """Test the links with `passes`, and return the one that passes soonest. Return None if none passes.
 
-    The calls of `passes` may overlap. Each starts when the previous call has failed, or has run for _HEAD_START_S.
+    The tests start in the order of `links`, and may overlap. The next test starts when a test has failed, or when the
+    previous test has run for _HEAD_START_S. So a later link can win if an earlier one is slow.
     """
     untested = list(links)
     tests: dict[asyncio.Future[bool], ServerLink] = {}

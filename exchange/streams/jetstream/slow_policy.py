@@ -1,6 +1,6 @@
 """Decides whether a node's own NATS server is much slower than the others (decision 268). Sans-I/O.
 
-Raft replaces a leader only if it is silent. A slow leader stays, and every order waits for it. Once per *round* of one
+Raft replaces only a leader that is silent. A slow leader stays, and every order waits for it. Once per *round* of one
 second, each node therefore compares its own server with the others on two measures: the round-trip time from another
 server, and the time that the disk takes to sync.
 
@@ -16,17 +16,17 @@ time out and a bandwidth test of the link, called a *transfer*, also fails. A se
 answers late too, but its link passes the test, so it is left to catch up. The test works while the server is suspended.
 It thus shows when the suspension can end, without a trial resume, which would cost an election.
 
-A leader has the most traffic. So it is the first server to look slow even if the narrow link is a follower's, or if all
-links are narrow. A handover would not help then, because the next leader would look just as slow. A node therefore
-blames its own link only while a link between two other nodes passes a stricter test.
+A leader has the most traffic. So it is the first server to look slow, even if it is a follower's link that lacks
+bandwidth, or if all links do. A handover would not help then, because the next leader would look just as slow. A node
+therefore blames its own link only while a link between two other nodes passes a stricter bandwidth test.
 
 A link has two ends, so a node measures its server from two other servers, its *neighbours*. If only one link is bad,
 the servers at both of its ends hand over their leaderships. Neither is suspended, because two followers do not need to
 reach each other.
 
-Finally, the routes between the servers can be **jammed** although bandwidth tests pass, for example by a rate limit on
-each TCP connection. The server then answers its own node promptly, but both neighbours late. It is suspended in this
-case too. Only a trial resume can show that the jam is over.
+Finally, the connections between the servers, which NATS calls *routes*, can be **jammed** although bandwidth tests
+pass. One cause is a rate limit on each TCP connection. The server then answers its own node promptly, but its answers
+reach both neighbours late. It is suspended in this case too. Only a trial resume can show that the jam is over.
 """
 
 import math
@@ -36,9 +36,12 @@ from statistics import median_high
 
 _WINDOW_ROUNDS = 10
 _LATEST_ROUNDS = 3
-"""The number of consecutive good measurements, one per round of a second, after which a fault counts as over."""
+"""The number of good rounds in a row after which a fault counts as over. A round lasts one second."""
 _OUTLIERS = 2
-"""The number of highest values that are ignored as outliers among the other servers' recent times."""
+"""The number of the other servers' worst recent rounds that are ignored as outliers.
+
+To decide whether this node's server has become slow, its time is compared with the worst remaining round.
+"""
 _MARGIN_S, _FACTOR = 0.02, 3
 """The threshold above which a server's round-trip time or disk sync time counts as slow.
 
@@ -63,7 +66,11 @@ _OVERDUE_ROUNDS = 3
 Only the last _WINDOW_ROUNDS rounds are counted.
 """
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
-"""The number of bandwidth tests in a row that a link must fail to count as congested, and must pass to recover."""
+"""The numbers of consecutive bandwidth tests that decide whether a link is congested.
+
+A link must fail _FAILED_TRANSFERS tests before it can count as congested. It recovers once it has passed
+_PASSED_TRANSFERS tests.
+"""
 _CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
 """The number of bandwidth tests in a row that two other nodes must pass, to show that only this node is slow.
 
@@ -108,7 +115,8 @@ class Comparison:
         else:
             # Judge the server by a low estimate of its time, so that a burst of load does not make it count as slow.
             # The estimate is its best recent time, or its median minus _NOISE_S if that is higher. For example, ten
-            # measurements of 60 ms give 60 ms. Two fast ones and then eight of 500 ms give 250 ms.
+            # measurements of 60 ms give 60 ms. Two fast ones and then eight of 500 ms give 250 ms. If the last
+            # _LATEST_ROUNDS times were all below the median, the highest of them replaces the median.
             certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
@@ -119,7 +127,7 @@ class Comparison:
 
     @property
     def majority_s(self) -> float:
-        """The time within which the other servers typically make up a majority of the cluster.
+        """The typical time that a majority of the cluster needs to answer, without the help of this node's server.
 
         It is the median of the recent results of `find_majority_time`.
         """
@@ -182,7 +190,11 @@ class LinkPolicy:
 
     @property
     def is_overdue_alone(self) -> bool:
-        """Whether this node's server has just timed out, although two other nodes passed their last bandwidth test."""
+        """Whether the latest round trip timed out for this node's server, while the rest of the network works.
+
+        The rest works if a majority of the servers answered in time, and the link between two other nodes passed its
+        last bandwidth test.
+        """
         return self.round_trips.is_overdue and self._others_passed > 0
 
     @property
@@ -199,9 +211,10 @@ class LinkPolicy:
     def should_hand_over(self) -> bool:
         """Whether this node's server should give up its leaderships, because this link is slow.
 
-        Slow round trips must normally be confirmed by several bandwidth tests. But if the server's answers are timing
-        out, one failed test is enough. The handover is then urgent, because the backlog on the link keeps growing for
-        as long as the server leads.
+        Normally, round trips must be slow while two other nodes pass several bandwidth tests in a row.
+
+        If the server's answers are timing out, one test is enough: this link fails it, while the other two nodes pass.
+        The handover is then urgent, because the backlog on the link keeps growing for as long as the server leads.
         """
         return self.has_slow_round_trips or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 
@@ -258,7 +271,10 @@ class NetworkPolicy:
 
     @property
     def is_jammed(self) -> bool:
-        """Whether this node's server has recently had a backlog on its connections to the other NATS servers."""
+        """Whether this node's server is jammed: its connections to the other NATS servers are backed up.
+
+        The signs of a jam must have appeared in at least _JAMMED_ROUNDS of the last _JAM_WINDOW_ROUNDS rounds.
+        """
         return sum(self._jammed) >= _JAMMED_ROUNDS
 
     def observe_round(self, is_only_delayed: bool) -> None:

@@ -5,8 +5,8 @@ it. Once it is suspended, they elect another leader, as after any other loss of 
 
 Once per round, each node syncs a small file beside its server's store. A sync is *prompt* if it returns within that
 round. A node decides only about its own server. It suspends the server if a sync has not returned for several rounds,
-and the other servers form a quorum without it. Another server counts towards that quorum only if its node reports that
-its latest syncs were prompt. So two stalled nodes never rely on each other, and if all disks are slow, no server is
+and the other servers alone form a quorum. Another server counts towards that quorum only if its node reports that its
+latest syncs were prompt. So two stalled nodes never rely on each other, and if all disks are slow, no server is
 suspended.
 
 Suspending and resuming can each cost an election. A server is therefore resumed only after its syncs have been prompt
@@ -14,8 +14,8 @@ for a *hold time*. The hold time doubles if the disk stalls again soon. The serv
 servers need it for a quorum.
 
 A congested link or jammed routes (see `slow_policy.py`) are handled like a stalled disk, and no round counts as prompt
-while they last. For these faults, the hold time can grow to a day. So that such a long hold time can run out, a single
-slow sync does not restart it.
+while they last. For these faults, the hold time can grow to a day. A single slow sync does not restart that wait.
+Otherwise such a long wait might never end.
 
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
@@ -28,21 +28,23 @@ _STALLED_ROUNDS = 4
 _SOUND_ROUNDS = 3
 """The number of consecutive fsyncs that must each return within a round before the disk counts as healthy."""
 _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
-"""The initial and the maximum hold time, in one-second rounds.
+"""The initial hold time, and the maximum hold time after a disk stall, in one-second rounds.
 
 The hold time is how long the disk must stay healthy before a suspended server is resumed. It doubles with each repeated
 suspension.
 """
 _LONGEST_LINK_HOLD_ROUNDS = 86_400
-"""The maximum time, in rounds, that the network must stay healthy before a suspended server is resumed: one day.
+"""The maximum hold time after a network fault, in rounds: one day.
 
-It is so long because a network can pass every test and still be too slow for the server. Each resume then pauses
-trading until the server is suspended again, so resumes must become rare.
+The hold time is how long the network must stay healthy before a suspended server is resumed. The maximum is this high
+because a network can pass every test and still be too slow for the server. Each resume then pauses trading until the
+server is suspended again, so resumes must become rare.
 """
 _FORGET_ROUNDS = 600
 """The minimum number of consecutive healthy rounds after which earlier suspensions are forgotten.
 
-The wait before a resume doubles with each suspension. This resets the wait to _FIRST_HOLD_ROUNDS.
+The hold time doubles with each suspension. Once they are forgotten, it starts again at _FIRST_HOLD_ROUNDS. The healthy
+period must also last at least twice the current hold time.
 """
 _NEEDED_ROUNDS = 10
 """The number of rounds without a quorum among the other servers, after which a suspended server is resumed early.
@@ -52,10 +54,11 @@ This period is longer than an election takes, so that an election alone does not
 
 
 def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iterable[str]) -> bool:
-    """Return whether every log would still have a quorum of healthy servers if `server` were suspended.
+    """Return whether each log that `server` stores would have a quorum of healthy servers without `server`.
 
-    `sound` names the healthy servers. `groups` has one item per log: the servers that store that log. An empty item
-    means that those servers are not known, and makes the result False.
+    `sound` names the healthy servers. `groups` has one item per log: the servers that store that log.
+
+    Return False if `groups` or any of its items is empty, which means that the servers are not known.
     """
     others = set(sound) - {server}
     affected = [group for group in groups if server in group or not group]
@@ -70,7 +73,7 @@ class StallPolicy:
 
     def __init__(self) -> None:
         self.is_stalled = False
-        """Whether the disk counts as stalled. It does until _SOUND_ROUNDS fsyncs in a row have returned in time."""
+        """Whether the disk counts as stalled. A stall ends once _SOUND_ROUNDS fsyncs in a row have returned in time."""
         self.suspends = False
         """Whether the server should be suspended now."""
         self.blames_link = False
@@ -116,8 +119,8 @@ class StallPolicy:
         `has_quorum_without` says whether the other servers form a quorum without this one. If they lack a quorum for
         _NEEDED_ROUNDS rounds, a suspended server is resumed to help them.
 
-        Pass None if this node reaches no other server. Its server could not help the others then, so the round is not
-        counted.
+        Pass None if this node cannot reach any other server. Resuming its server would not help the others then, so the
+        round does not count towards _NEEDED_ROUNDS.
         """
         if has_quorum_without is not None:
             self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1

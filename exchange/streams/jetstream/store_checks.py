@@ -30,7 +30,7 @@ from exchange.telemetry.status import LogDamage, StoreStatus
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024
-"""The minimum cost of one read, in bytes, for the rate limit of the background check for damage (`NatsScrubber`)."""
+"""The minimum number of bytes that one read counts towards the rate limit of `NatsScrubber`."""
 _REST_S = 5.0
 """The minimum time from the start of one full scan of a log to the start of the next."""
 _CYCLE_S, _PAUSE_S = 30.0, 12.0
@@ -74,7 +74,10 @@ class _ScrubbedLog:
         """The progress of the current scan: the last sequence number checked, and the one at which the scan ends."""
         self._next_pass_at: MonotonicSeconds = 0.0
         self._findings: dict[str | None, _Finding] = {}
-        """One missing message for each server that lacks any, by server name. The key None means that all lack it."""
+        """One missing message for each server that has lost messages, by server name.
+
+        The key None is for a message that is missing from all servers.
+        """
 
     def list_damage(self) -> list[LogDamage]:
         partition = self._tailer.log.partition
@@ -88,8 +91,9 @@ class _ScrubbedLog:
         if self._tailer.is_paused or (self._checked >= self._last and now < self._next_pass_at):
             return 0
         reader = self._tailer.log
-        # Use the cached retention floor to tell which messages should exist. If it is out of date, a purged message
-        # looks lost. That causes no false alarm, because `_examine` fetches the current floor before it reports one.
+        # Use the cached retention floor to tell which messages should exist. If that floor is out of date, a purged
+        # message looks lost. That causes no false alarm, because `_examine` fetches the current floor before it reports
+        # a loss.
         floor = reader.floor.fold
         if self._checked >= self._last:
             last = self._tailer.fold.sequence
@@ -162,7 +166,7 @@ class NatsScrubber:
         self._bytes_per_s = bytes_per_s
 
     def list_damage(self) -> list[LogDamage]:
-        """Return the missing messages that a second check has confirmed."""
+        """Return the messages that servers have lost. A loss is included only once a second check has confirmed it."""
         return [damage for scrubbed in self._logs for damage in scrubbed.list_damage()]
 
     async def read_forever(self) -> None:
@@ -187,8 +191,8 @@ class NatsScrubber:
 def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     """Return the sequence number of the first message after `sequence` that retention keeps.
 
-    Retention keeps every message from the floor on. Below the floor, this function counts only the messages of the
-    permanent streams, such as reference data. `floor.placements` lists those messages.
+    Retention keeps every message from the floor on. Below the floor, only the messages of the permanent streams, such
+    as reference data, are treated as kept. `floor.placements` lists those messages.
     """
     if sequence + 1 >= floor.sequence:
         return sequence + 1
@@ -249,8 +253,8 @@ async def is_server_storing(connection: Connection, server: str, timeout_s: floa
 async def list_led_logs(connection: Connection, server: str, timeout_s: float) -> set[str]:
     """Return the names of the logs that a server leads, or an empty set if it does not answer.
 
-    This asks for the server's monitoring report, which even a slow server returns quickly. A request for a log's info
-    would be queued behind the same requests from all other processes.
+    The names come from the server's monitoring report, which even a slow server returns quickly. Asking for each log's
+    info would be slower: those requests would queue behind the info requests of all other processes.
     """
     report = await _fetch_report(connection, server, timeout_s, accounts=True, streams=True)
     accounts = [] if report is None else report.data.account_details

@@ -39,7 +39,7 @@ request of its own.
 _MIN_MESSAGES = 32
 """The minimum number of messages to request in a batch.
 
-Even a read of one record needs a batch, because it may have to start many messages before that record.
+Even a read of one record needs a batch, because the nearest known starting point may be far before that record.
 """
 
 
@@ -67,9 +67,12 @@ class StreamReader:
     async def read(
         self, fold: PartitionFold, stream: str, first: StreamPosition, max_records: int | None
     ) -> list[bytes]:
-        """Return a batch of a stream's payloads, from the stream position `first`. Raises ConnectionError or LogError.
+        """Return a batch of a stream's payloads, starting at the stream position `first`.
 
-        The record at `first` must exist, and `fold` must already have applied it.
+        The record at `first` must exist, and `fold` must already have applied it. `max_records` is a soft limit: the
+        batch may also include the remaining records of its last message.
+
+        Raises ConnectionError or LogError.
         """
         if payloads := await read_excerpted(self._log, fold, stream, first):
             return payloads[:max_records]
@@ -81,8 +84,8 @@ class StreamReader:
             span = _Span(stream, StreamCursor(sequence, state), ahead, first + (max_records or BATCH_MESSAGES))
             entries = await self._fetch_retained(span, is_merging=is_merging)
             if entries is not None:
-                # Discard the appends that came from a fenced writer, according to the partition's fold. The loop below
-                # normally rejects them itself, once it has applied the new owner's claim. But a damaged server may have
+                # Discard the appends of fenced writers, which the partition's fold identifies. The loop below normally
+                # rejects those appends itself, once it has applied the new owner's claim. But a damaged server may have
                 # left that claim out of the batch.
                 entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
@@ -125,10 +128,10 @@ class StreamReader:
     async def _approach(
         self, fold: PartitionFold, stream: str, cursor: StreamCursor, first: StreamPosition
     ) -> tuple[StreamCursor, StreamCursor | None]:
-        """Use the index to skip from `cursor` to the part of the log that has the stream position `first`.
+        """Use the index to skip from `cursor` to the part of the log with the record at stream position `first`.
 
-        Return two points in the log that enclose the record: where to start reading, and a point after the record. The
-        second is None if the first is near the end of the log.
+        Return two points in the log: one from which to start reading, and one after the record. If the starting point
+        is near the end of the log, return None in place of the point after the record.
         """
         while not self._is_near_end(fold, cursor):
             later = await self._log.find_next_fold(cursor.sequence + self._log.reach // 2)
@@ -146,8 +149,10 @@ class StreamReader:
         A read by subject silently skips removed messages. So after the read, this checks that retention has not passed
         the read's starting point.
 
-        If nothing is found, return an empty list. The caller then retries with `is_merging`, which asks all servers. If
-        that retry finds nothing either, raise NothingFoundError.
+        If nothing is found, the result depends on `is_merging`:
+
+        - If it is false, return an empty list. The caller then retries with `is_merging`, which asks all servers.
+        - If it is true, raise NothingFoundError.
         """
         stream, sequence = span.stream, span.start.sequence
         try:
@@ -169,9 +174,10 @@ class StreamReader:
 
         - Near the log's end, the server filters a batch by the stream's subject. Further back, that is too expensive.
         - Further back, a stream that has a large share of the log's messages is read in unfiltered batches.
-        - Any other stream is read one message at a time.
+        - Any other stream is read one message at a time. So is every stream below the retention floor.
 
-        With `is_merging`, the other servers are asked for any message that a damaged server has skipped.
+        With `is_merging`, the other servers are asked for any message that a damaged server has skipped. Unfiltered
+        batches are then used in place of single messages.
         """
         log, (sequence, state), ahead = self._log, span.start, span.ahead
         count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, span.wanted_end - state.end))
@@ -189,9 +195,9 @@ class StreamReader:
         return [it if it.attempt and it.attempt.stream == span.stream else replace(it, attempt=None) for it in entries]
 
     async def _fetch_singly(self, span: _Span, ahead: StreamCursor) -> list[NatsLogEntry]:
-        """Fetch the stream's messages with one request each.
+        """Fetch the stream's messages with one request each, up to `span.wanted_end` or about BATCH_BYTES.
 
-        Stop after the last record that is known to lie before `ahead`. The stream's next message may be much further
+        Also stop after the stream's last record before the point `ahead`. The stream's next message may be much further
         on, and the server would have to scan the log all the way to it.
         """
         sequence, state = span.start.sequence, copy.copy(span.start.state)

@@ -22,7 +22,7 @@ DIRECT_GET_API = "$JS.API.DIRECT.GET"
 
 
 def is_permanent_stream(stream: str) -> bool:
-    """Return whether retention never removes a stream's records."""
+    """Return whether a stream is exempt from retention, so that its records are kept forever."""
     return stream in PERMANENT_STREAMS or stream.startswith(PERMANENT_PREFIX)
 
 
@@ -98,7 +98,7 @@ class Subjects:
         return f"{self.root}.status.{node}"
 
     def ledger(self, process: str, method: str) -> str:
-        """Return the subject on which the ledger service `process` receives operator requests with an HTTP `method`."""
+        """Return the subject for operator requests to the ledger service `process`. `method` is their HTTP method."""
         return f"{self.root}.ledger.{process}.{method}"
 
     @property
@@ -193,6 +193,7 @@ def _match_subjects(subjects: Subjects, partition: str, pattern: str) -> list[st
     """Return the subjects of the streams that match an access pattern.
 
     A `*` at the end of the pattern matches the rest of a stream's name. Any other `*` matches one part between slashes.
+    A NATS wildcard is always a whole token, so any text beside a `*` in the same part is ignored.
     """
     if "*" not in pattern:
         return [subjects.stream(partition, pattern)]

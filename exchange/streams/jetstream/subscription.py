@@ -140,8 +140,8 @@ class JetStreamSubscription:
     def on_batch_end(self) -> None:
         """Deliver the queued records, now that the tailer has applied a batch of messages.
 
-        The records stay queued while older records are still being read from the log, or until the delivery interval
-        ends.
+        The records stay queued while older records are still being read from the log. With a delivery interval, they
+        also stay queued until the interval ends. A full queue is an exception to both rules: see _PENDING_BYTES.
         """
         is_full = self._pending_bytes > _PENDING_BYTES
         if self._has_backlog:

@@ -86,7 +86,7 @@ class _MergedCounts:
     def __init__(self, initial: Counts) -> None:
         self._total = _flatten(initial)
         self._starts: dict[str, _SeriesStart] = {}
-        """The first counts that each indexer reported, by indexer name. Later growth is measured from these."""
+        """The baseline of each indexer's current `series`, by indexer name. Growth is measured from this baseline."""
 
     def follow(self, summary: Summary, counts: Counts) -> None:
         latest, start = _flatten(counts), self._starts.get(summary.indexer)
@@ -130,7 +130,8 @@ class SummaryMerger:
     def is_read_elsewhere(self) -> bool:
         """Whether another indexer is keeping up with the log, so that this indexer need not read the log itself.
 
-        The other indexer may lag by up to RECENT_ROUNDS rounds: its summary must reach the end that the log had then.
+        The other indexer may lag a little. Its summary must reach at least the point where the log ended RECENT_ROUNDS
+        rounds ago.
         """
         return max(self._received) >= self._log_ends[0]
 

@@ -33,7 +33,8 @@ class LogTailer:
     """Reads every new message of a partition's log, and applies it to the partition's fold.
 
     If the tailer has heard nothing from the leader for `poll_s`, it asks the leader for the log's end, and fetches any
-    messages that it lacks. The connection's periodic timer triggers that request, so it can come a little later.
+    missing messages. The silence is checked only on the connection's periodic timer, so the request may be sent a
+    little later than `poll_s`.
 
     `CatchUp` does the fetching. It calls back `search_index_if_due` and `apply_early` to decide what to fetch.
     """
@@ -102,8 +103,8 @@ class LogTailer:
                 return
             if entry.sequence <= known.fold.sequence:
                 # The fold has already applied a message with this sequence number. Usually that is harmless: the tailer
-                # fetched the message before this copy arrived. But the log may also have been replaced by an older
-                # copy, which is reusing sequence numbers. So have the catch-up check for that.
+                # fetched the same message before it arrived live. But the log may also have been replaced by an older
+                # copy, so that sequence numbers are being reused. Tell `CatchUp` to check for that.
                 catch_up.doubt_log()
             catch_up.keep_early(LiveMessage(entry))
         except Exception as error:
@@ -117,10 +118,10 @@ class LogTailer:
         return False
 
     def apply_early(self) -> int:
-        """Apply the messages that arrived out of order and were queued, as far as the gap before them has been filled.
+        """Apply the queued messages that arrived out of order. Stop at the first gap in their sequence numbers.
 
-        Return the last sequence number that must still be fetched. That is the end of the next gap or, if the queue is
-        empty, the last message known to exist.
+        Return the sequence number up to which to fetch next. That is the last one of that gap. If the queue is now
+        empty, it is the last sequence number known to exist.
         """
         early = self.catch_up.early
         while early and early[0].entry.sequence <= self.fold.sequence + 1:

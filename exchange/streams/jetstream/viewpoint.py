@@ -95,8 +95,8 @@ class Viewpoint:
         """Return the round-trip time in seconds from the connected server to each of `servers`.
 
         A request is sent to all servers at once, through the connected server, whose own answer arrives first. All
-        times are counted from that first answer, which excludes the delay between this process and the connected
-        server.
+        times are counted from that first answer. They therefore exclude the delay between this process and the
+        connected server.
 
         The time is infinite for a server that does not answer within _OVERDUE_S, or that has disabled JetStream.
         """

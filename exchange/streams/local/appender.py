@@ -1,8 +1,8 @@
 """The appender of one partition: assigns positions and builds blocks. Sans-I/O.
 
 Published runs collect in the partition's open block. To **seal** that block is to close it and encode it. All its
-records get the sequencing time that is passed to `seal`. A matcher reads no clock, so this is the time that an order's
-fills report.
+records get the sequencing time that is passed to `seal`. A matcher reads no clock, so an order's fills report the
+order's sequencing time.
 
 The appender handles block headers and runs, and never decodes a payload (architecture, streams).
 """
@@ -44,7 +44,7 @@ _ENTRY_BYTES = 16
 
 
 class Writer(Protocol):
-    """The connection that writes a stream, compared by identity."""
+    """A client connection that writes a stream. Writers are compared by identity."""
 
     def mark_progress(self, appender: "Appender", streams: "dict[Stream, None]") -> None:
         """Note that the ends or durable ends of these streams have advanced."""
@@ -189,13 +189,19 @@ class RecentBlocks:
                 del self._stream_index[stream]
 
     def blocks_from(self, position: Position) -> list[DeliveryBlock]:
-        """Return the blocks starting with the one that contains `position`, which must not be below `first`."""
+        """Return the cached blocks, starting with the one that contains the partition position `position`.
+
+        `position` must be at least `self.first`.
+        """
         if self._firsts and self._firsts[-1] <= position:
             return self._blocks[-1:]
         return self._blocks[max(self._head, bisect_right(self._firsts, position, self._head) - 1) :]
 
     def of_stream(self, stream: int, position: StreamPosition) -> Iterator[bytes] | None:
-        """Return a stream's blocks starting with the one that contains `position`, or None if it is not cached."""
+        """Return a stream's blocks, starting with the one that contains the stream position `position`.
+
+        Return None if that block is not cached.
+        """
         stream_firsts, serials = self._stream_index.get(stream, ((), ()))
         index = bisect_right(stream_firsts, position) - 1
         if index < 0 or serials[index] < self._dropped + self._head:
@@ -219,7 +225,10 @@ class Appender:
         self.end = table.end
         self.durable = table.end
         self.levels = [table.end, table.end, *[End(0)] * (committers - 1)]
-        """The partition's end at each commit level. Index 0 is SEQUENCED, and index k is synced by k committers."""
+        """The partition's end at each commit level.
+
+        Index 0 is the level SEQUENCED. For k above 0, `levels[k]` is the end up to which k committers have synced.
+        """
         self.recent = RecentBlocks(recent_bytes, table.end)
         self.latest_blocks: dict[End, SealedBlock] = {}
         """The blocks that were sealed since the last progress update, by their end position.
@@ -255,8 +264,8 @@ class Appender:
     def bind(self, name: str, now: LogTimeNs, ignore_limit: bool = False) -> Stream | None:
         """Return the named stream, creating it if necessary. Return None if that would exceed the limit on streams.
 
-        A new stream is bound: a record is appended that gives its name a number. `ignore_limit` bypasses the limit, for
-        the sequencer's own streams.
+        Creating a stream appends a *binding record*, which assigns a number to the stream's name. The sequencer passes
+        `ignore_limit` for its own streams.
         """
         stream = self._by_name.get(name)
         if stream is not None:
@@ -283,7 +292,10 @@ class Appender:
         stream.fencing_token, stream.owned_from = fencing_token, self.end
 
     def publish(self, stream: Stream, tag: str | None, run: Run) -> RejectedRun | None:
-        """Apply the positional rule to a run and append its new records."""
+        """Apply the positional rule to a run, and append its new records.
+
+        Return a RejectedRun if the run would leave a gap, and None otherwise.
+        """
         absorbed, new = 0, run.payloads
         if run.first != StreamPosition(stream.end):
             count = absorbed_count(stream.end, run.first, Count(len(new)))
@@ -328,7 +340,10 @@ class Appender:
         return sealed
 
     def raise_levels(self, others: Sequence[End]) -> None:
-        """Advance the commit levels above 1, given the end up to which each extra committer has synced this partition.
+        """Advance the partition's ends at the commit levels above `committed:1`.
+
+        `others` has one item for each committer besides the sequencer's own: the end up to which it has synced this
+        partition.
 
         No level passes the end on the sequencer's own disk. Levels never move backwards, even if a disk is later lost.
         """

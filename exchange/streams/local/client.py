@@ -89,15 +89,19 @@ behind all those requests.
 """
 _LINGER_S = 2.0
 _BATCH_BYTES = 8 * 1024
-"""The bytes of input or output, about 100 records, after which the client flushes without waiting for the event loop.
+"""The size, about 100 records, at which the client ends a batch early.
 
-Under heavy load, the next process then works in parallel instead of waiting for one large batch.
+- Once this many bytes of output are waiting, the client sends them without waiting for the event loop.
+- Once this many bytes of input have arrived over a socket, it calls `on_level`, in which a decoder publishes its
+  output. _BATCH_BYTES_PER_STREAM can raise this threshold.
+
+Under heavy load, the receiver of the output can then work in parallel, instead of waiting for one large batch.
 """
 _BATCH_BYTES_PER_STREAM = 1024
-"""The minimum size of a batch of input, in bytes for each stream that the client writes.
+"""The input needed to end a batch early, in bytes for each stream that the client writes.
 
-The output for one batch is spread over those streams. If the batch were small, each stream would get a run of only one
-record, which is inefficient.
+For example, with 20 open streams the threshold is 20 KiB instead of _BATCH_BYTES. The output for one batch is spread
+over those streams. If the batch were small, each stream would get a run of only one record, which is inefficient.
 """
 _BLOCK = int(FrameType.BLOCK)
 _decode_appended = Decoder(replies.Appended).decode
@@ -121,7 +125,10 @@ class _Reader:
 
 
 class LocalClient(asyncio.Protocol):
-    """The local engine's `StreamClient`: connects to one sequencer, through `memory` if it is in this process."""
+    """The local engine's `StreamClient`, which connects to one sequencer.
+
+    If the sequencer runs in this process, pass its MemoryServer as `memory`. The client then uses no socket.
+    """
 
     def __init__(
         self,
@@ -451,10 +458,10 @@ class LocalClient(asyncio.Protocol):
         self._flush_due = was_flush_due
 
     def _end_batches(self) -> None:
-        """End the current batch of blocks: call `on_level` for each reader that has received any.
+        """End the current batch of blocks: call `on_level` for each reader that has received a block.
 
-        A decoder publishes its output in `on_level`. With one call per batch instead of one per block, the output for
-        the whole batch forms one run.
+        A decoder publishes its output in `on_level`. With one call per batch instead of one per block, its output for
+        the whole batch forms one run per stream.
         """
         batches, self._open_batches, self._batch_bytes = self._open_batches, {}, 0
         for reader in batches.values():
@@ -547,7 +554,7 @@ class LocalClient(asyncio.Protocol):
             self._send_ignored(number, reader)
 
     def _send_ignored(self, number: int, reader: _Reader) -> None:
-        """Tell the sequencer which streams a reader ignores. It then omits the blocks that have only those streams."""
+        """Tell the sequencer which streams a reader ignores, so that blocks with only those streams are not sent."""
         ignored = list(reader.block_reader.ignored)[reader.ignored_sent :]
         reader.ignored_sent += len(ignored)
         if ignored and self._transport is not None:
@@ -766,7 +773,10 @@ def _group_runs(runs: list[Run], max_bytes: int) -> list[list[Run]]:
 
 
 def _extract_payloads(blocks: bytes, partition: str, stream: str, first: StreamPosition) -> list[bytes]:
-    """Return the payloads from position `first` in blocks of a single stream. Raises ReadGapError."""
+    """Return the payloads in `blocks`, starting at the stream position `first`. Raises ReadGapError.
+
+    The blocks must contain only runs of `stream`.
+    """
     payloads: list[bytes] = []
     start = 0
     while start < len(blocks):

@@ -80,7 +80,7 @@ class LocalHistory:
                     )
 
     def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
-        """Yield the records that contain a pattern. Blocks that contain none are not parsed."""
+        """Yield the records whose payload contains any of `patterns`. A block without a match is not parsed."""
         names = self._stream_names(partition)
         for header, block in self._blocks(partition, first, end):
             if any(pattern in block for pattern in patterns):

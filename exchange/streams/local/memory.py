@@ -16,7 +16,7 @@ from exchange.streams.local.protocol.wire import FRAME_HEADER_SIZE, Frame, Recei
 
 
 class FrameReceiver(Protocol):
-    """One end of a connection: the client, or the sequencer's peer."""
+    """One end of a connection: the client, or the sequencer's object that serves that client."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Receive the transport with which to send to the other end."""
@@ -93,8 +93,8 @@ class MemoryServer:
 class MemoryTransport(asyncio.Transport):
     """One end of an in-memory connection.
 
-    Unlike a socket transport, it never calls `pause_writing`. Frames do not pile up, because the server's queue is
-    emptied in every event loop iteration.
+    Unlike a socket transport, it never calls `pause_writing`. The server's queue is emptied in every event loop
+    iteration, so frames pile up only while the receiver has paused reading.
     """
 
     def __init__(self, server: MemoryServer, receiver: FrameReceiver) -> None:
@@ -138,7 +138,10 @@ class MemoryTransport(asyncio.Transport):
             raise
 
     def _finish(self) -> None:
-        """Tell the receiver that the connection is closed, unless it is paused and still has frames to receive."""
+        """Tell the receiver that the connection is closed.
+
+        If reading is paused and frames are still waiting, do nothing. `resume_reading` then calls this again.
+        """
         if self._receiver is not None and not (self._is_paused and self._received):
             receiver, self._receiver = self._receiver, None
             receiver.connection_lost(None)

@@ -1,4 +1,6 @@
-"""Ownership of streams that fail over between writers, such as a FIX session's between gateways. Sans-I/O.
+"""Ownership of streams whose writer can change. Sans-I/O.
+
+For example, the streams of a FIX session move to another gateway in a failover.
 
 A claim carries a fencing token. The highest token is recorded in the partition, so it survives restarts, and lower
 tokens are rejected permanently (architecture, sessions: owners).
@@ -27,10 +29,10 @@ def claim(
 ) -> ClaimRejectReason | None:
     """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
 
-    The outcome depends on `fencing_token`:
+    A stream that replicas are writing cannot be claimed. For any other stream, the outcome depends on `fencing_token`:
 
-    - NEXT_TOKEN is rejected if another process holds the stream. It is also rejected if nobody has claimed the stream
-      since the sequencer started, and the previous owner may still reconnect (`owner_may_reconnect`).
+    - NEXT_TOKEN asks for a new token. It is rejected if another process holds the stream and has not released it. It is
+      also rejected while the owner from before the sequencer's restart may still reconnect (`owner_may_reconnect`).
     - A higher token than the stream's preempts the holder. A gateway claims a session's order streams in this way, with
       the token that it got for the journal.
     - The current token reclaims the stream, as after a reconnect, and appends no record.

@@ -1,7 +1,9 @@
 """What the sequencer does with the requests of one authenticated client. Sans-I/O.
 
-Each request method takes the body of a frame. It raises ProtocolError if the request is malformed, which disconnects
-the client, and RequestFailedError if it is not allowed.
+Each request method takes the body of a frame, and can raise two errors:
+
+- ProtocolError if the request is malformed. The client is disconnected.
+- RequestFailedError if the request is not allowed, or cannot be served. The client stays connected.
 """
 
 from collections import defaultdict
@@ -46,9 +48,9 @@ _MAX_SUBSCRIPTION = 2**32 - 1
 """The highest subscription number. A BLOCK frame encodes the number in four bytes."""
 _READ_BYTES = 64 * 1024
 _READ_SCAN_BYTES = 4 * _READ_BYTES
-"""The most bytes that one READ may scan.
+"""The number of scanned bytes after which one READ stops looking for further blocks.
 
-It is small because orders wait during each scan, and sending a session's backlog takes many READs.
+It is small because orders wait during each scan. A long read, such as a session's backlog, takes many READs.
 """
 _READ_SCAN_BLOCKS = 100
 """The most blocks that one READ may return. This bounds the disk reads when the blocks are small and scattered."""
@@ -76,12 +78,12 @@ class ReplyConnection(ClientConnection, Protocol):
 
 @dataclass(slots=True)
 class _OpenStream:
-    """A stream that a client has opened with a replica `tag`, or has claimed."""
+    """A stream that a client has opened or claimed. `tag` is the client's replica tag, or None if it has none."""
 
     stream: Stream
     tag: str | None
     is_acknowledged: bool = False
-    """Whether the client wants an APPENDED frame for each append, as the writer of a session journal does."""
+    """Whether the client wants its appends confirmed by APPENDED frames, as the writer of a session journal does."""
     is_lost: bool = False
     """Whether the stream has a new owner. The client's further writes are dropped."""
 
@@ -205,7 +207,8 @@ class PeerWriter:
     def yield_stream(self, body: bytes) -> None:
         """Make a stream claimable. The owner may keep writing until another process claims it.
 
-        A YIELD applies to one fencing token, so it has no effect if the owner has since claimed the stream again.
+        A YIELD names a fencing token. It has no effect if the stream has since been claimed with a newer token, even by
+        the same client.
         """
         number, stream_number, fencing_token = typed_fields(body, int, int, int)
         appender = self._sequencer.by_number.get(number)
@@ -304,7 +307,10 @@ class PeerReader:
         self._process = process
 
     def subscribe(self, body: bytes, numbers_in_use: Container[int]) -> ServedSubscription | None:
-        """Confirm a subscription and return it, or tell the reader to rewind and return None."""
+        """Confirm a subscription, and return it.
+
+        If the reader has read records that a crash has lost, tell it to rewind instead, and return None.
+        """
         absent = type(None)
         request, name, first, level, streams, epoch, interval_ms, replica_group = typed_fields(
             body, int, str, (int, absent), int, (tuple, absent), int, int, str
@@ -354,9 +360,11 @@ class PeerReader:
             interval_ms=interval_ms,
             replica_group=replica_group,
             # Binding records name the streams and their owners. Every Logon adds one, so there can be very many. Those
-            # before `bindings_from` are not sent. A reader that starts at position 0 needs only the recent ones,
-            # because the reply above has named its streams. A reader that resumes at a later position gets them all: it
-            # may have seen earlier ones, and would report a gap if some were left out.
+            # before `bindings_from` are not sent:
+            # - A reader that starts at position 0 gets only the recent ones. The reply above has already named its
+            #   streams.
+            # - Any other reader gets all binding records from its position on. It may have seen earlier ones, and would
+            #   report a gap if some were left out.
             bindings_from=appender.recent.first if position == 0 else Position(0),
         )
 

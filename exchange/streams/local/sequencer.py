@@ -69,10 +69,10 @@ class ClientConnection(SubscriberConnection, Protocol):
 
 
 class Sequencer:
-    """Owns this node's appenders and its repaired log.
+    """Owns this node's appenders and its log, which has been through start-up repair.
 
-    Serve no client before `begun` completes. Until then the new epoch is not durable. If this disk were lost, the next
-    start could reuse an epoch number that a client had already seen.
+    Serve no client before the future `begun` completes. Until then the new epoch is not durable. If a client saw its
+    number and this disk were then lost, the next start could use the same number again.
 
     - `committers` are the extra committers.
     - `ticking` lists the partitions whose decoders count clock ticks.
@@ -81,7 +81,7 @@ class Sequencer:
     """
 
     before_publish: Callable[[], None] | None = None
-    """A hook that runs before a peer's records are appended. It may insert earlier records with `append_record`."""
+    """A hook that runs before a peer's records are appended. It may put records ahead of them with `append_record`."""
     accepts_clock = False
     """Whether the venue accepts clock steps without an operator. A step is then not logged as an error."""
 
@@ -120,7 +120,7 @@ class Sequencer:
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}
-        """The clock of each partition. All share `_clock`, except while a step is accepted (see `accept_clock`)."""
+        """Each partition's clock. That is `_clock`, except while `accept_clock` replaces them one by one."""
         self._clock_agreed = True
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0
@@ -179,7 +179,7 @@ class Sequencer:
         self.flush()
 
     def _record_epochs(self, loss: AcceptedLoss | None) -> None:
-        """Append the new epochs to the command partition, if this sequencer hosts it."""
+        """Record the new epochs and any accepted loss in the command partition, if this sequencer hosts it."""
         command = self.appenders.get(COMMAND)
         if command is None:
             return
@@ -189,7 +189,10 @@ class Sequencer:
             self.append_record(command, loss.at, encode(epochs.LossAccepted(loss.who, loss.why)))
 
     def _record_loss(self, appender: Appender, loss: AcceptedLoss) -> None:
-        """Append a partition's RecordsLost. It is the first record of the epoch, so no order can precede it."""
+        """Append a partition's RecordsLost, followed in a user partition by a LossAccepted.
+
+        This runs before any client is served, so no order of the new epoch can precede the records.
+        """
         table = self.log.reader.partitions[appender.name]
         first, next_id = next(
             ((start, end) for start, end in table.lost_ranges if End(end) == table.end),
@@ -253,7 +256,8 @@ class Sequencer:
     def accept_clock(self, appender: Appender) -> None:
         """Reset a partition's venue time to the system clock. The partition's next record must be a ClockAccepted.
 
-        This replaces the shared `_clock`. Each other partition keeps the old clock until it gets its own ClockAccepted.
+        If the shared `_clock` differs from the system clock, it is replaced by a new one. Each other partition keeps
+        the old clock until this method is called for it too.
         """
         self._seal(appender)
         if self.now() != self._clock.reading:
@@ -288,11 +292,12 @@ class Sequencer:
         """Seal the open blocks, write them and send them to readers at the live edge.
 
         Blocks are written before another process sees them. If the sequencer's process is killed, the blocks then
-        survive, and no reader has to rewind.
+        survive, and no reader has to rewind. The exception is after a segment is sealed: the committer thread then
+        writes the blocks, and readers may see them first (see `Log.write`).
 
-        Readers in the sequencer's own process would die with it, so they need no such protection. If they are
-        the only ones waiting, `may_defer_write` lets them be served before the write. The write follows at the latest
-        when the MemoryServer's queue is empty. An order and the records that it causes then share one write.
+        Readers in the sequencer's own process would die with it, so they never need to wait for the write. If they are
+        the only ones waiting, `may_defer_write` lets them be served first. The write follows at the latest when the
+        MemoryServer's queue is empty. An order and the records that it causes then share one write.
         """
         self._flush_due = False
         if self.failed is not None:
@@ -319,7 +324,7 @@ class Sequencer:
             peer.write_queued()
         # Sync only after delivering the blocks, so that readers at the live edge work in parallel with the disk. If no
         # reader or claim is waiting for these blocks to commit, leave them for a later sync. For example, an order's
-        # block waits for the matcher's output, and one sync covers both.
+        # block stays unsynced until the matcher's output arrives, and one sync then covers both.
         if self._awaited and self._unsynced:
             self._commit()
 
@@ -353,7 +358,11 @@ class Sequencer:
         self._reconnects.mark_reconnected(process, self._loop.time())
 
     def owner_may_reconnect(self, process: str, partition: str, stream: str) -> bool:
-        """Return whether to keep a stream for a previous owner that may still reconnect after the sequencer's start."""
+        """Return whether the sequencer, since its start, still waits for another writer of a stream to reconnect.
+
+        Any process but `process` that is allowed to write the stream counts, because it may be the previous owner. The
+        wait ends with the grace period of `ReconnectTracker`.
+        """
         return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
     def add_claim(self, claim: PendingClaim) -> None:
@@ -392,11 +401,11 @@ class Sequencer:
         self._advance_levels(synced)
 
     def on_committer_synced(self, partitions: Iterable[int]) -> None:
-        """Advance the commit levels of these partitions, by number, after an extra committer has synced."""
+        """Advance the commit levels of the partitions with these numbers, after an extra committer has synced them."""
         self._advance_levels([self.by_number[number] for number in partitions if number in self.by_number])
 
     def _advance_levels(self, synced: Iterable[Appender]) -> None:
-        """Advance the durable ends after a committer's sync of these partitions, and deliver the records."""
+        """Advance the commit levels of the partitions that a committer has just synced, and serve whoever waits."""
         if self._committers:
             for appender in synced:
                 appender.raise_levels([committer.ends.get(appender.number, End(0)) for committer in self._committers])
@@ -468,10 +477,10 @@ class Sequencer:
         self._exit_when_space_is_free()
 
     def _exit_when_space_is_free(self) -> None:
-        """Stop the process once the disk has free space, so that the supervisor restarts it.
+        """Stop the process once at least `log_free_bytes` are free on the disk, so that the supervisor restarts it.
 
-        After a failed write, only start-up repair can determine what is durable. If the log directory is missing, this
-        stops the process at once.
+        The restart is needed because, after a failed write, only start-up repair can determine what is durable. If the
+        free space cannot be read, for example because the log directory is missing, this stops the process at once.
         """
         free_bytes, disk_error = self._check_free_space()
         if disk_error is not None or free_bytes >= self.limits.log_free_bytes:
@@ -508,7 +517,7 @@ class Sequencer:
         log.warning("peer rejected", peer=process, reason=reason)
 
     def close(self) -> None:
-        """Disconnect the peers, write and sync the remaining blocks, and unlock the directory."""
+        """Disconnect the peers. Unless the log has failed, write and sync its remaining blocks and unlock it."""
         self.flush()
         self._send_to_committers()
         for peer in list(self.peers):

@@ -64,7 +64,7 @@ class Peer(asyncio.Protocol):
         self._subscriptions: dict[int, ServedSubscription] = {}
         self._waiting_reads: deque[bytes] = deque()
         self._turn_cost = 0
-        """How much of the log this peer's READs have read since their last pause, in bytes (see `LogReader.read_cost`).
+        """The cost of this peer's READs since their last pause, as counted by `LogReader.read_cost`.
 
         Once it reaches TURN_COST, further READs are queued for a later event loop iteration.
         """
@@ -189,7 +189,10 @@ class Peer(asyncio.Protocol):
         self.send(reply_frame(FrameType.WELCOME, replies.Partitions(hosted)))
 
     def _authenticate(self, process: str, proof: bytes | None) -> bool:
-        """Authenticate the peer: by user ID on a Unix socket, by proof of the shared secret on TCP."""
+        """Authenticate the peer: by user ID on a Unix socket, by proof of the shared secret on TCP.
+
+        A peer in the sequencer's own process is always trusted.
+        """
         assert self._transport is not None
         if self.is_in_memory:
             return True
@@ -246,8 +249,8 @@ class Peer(asyncio.Protocol):
     def _on_leave_group(self, body: bytes) -> None:
         """Take a subscription out of its replica group. If it was the lead, a standby replaces it."""
         (number,) = typed_fields(body, int)
-        # Write the pending blocks first, because this method sends blocks to replicas. A process other than the
-        # sequencer's must never receive a block that is not yet written.
+        # Write the pending blocks first, because this method sends blocks to replicas. Another process should see a
+        # block only after it is written (see `Sequencer.flush`).
         self._sequencer.flush()
         subscription = self._subscriptions.get(number)
         if subscription is None:
@@ -289,23 +292,26 @@ class Peer(asyncio.Protocol):
             self._queued += self._writer.take_acknowledgements()
 
     def queue_blocks(self, subscription: ServedSubscription) -> bool:
-        """Queue a subscription's next blocks, within the per-iteration budget, unless the socket is full.
+        """Queue a subscription's next blocks, within the per-iteration budget.
 
-        Returns whether frames now wait for `write_queued`.
+        Returns whether the caller must call `write_queued`.
+
+        Does nothing if the socket is full or closed, or if the subscription is waiting for a later loop iteration or
+        for the end of its delivery interval.
         """
         if self._paused or self._transport is None or subscription.deferred or subscription.awaits_interval:
             return False
         try:
             frames = subscription.next_frames(self._sequencer.log.reader, self._delivery_budget)
         except (LogError, OSError) as error:
-            # Damaged or unreadable history disconnects only the peer that needs it, with the location as the reason.
-            # Readers at the live edge keep trading.
+            # If history is damaged or unreadable, disconnect only the peer that needs it. The reason tells it where in
+            # the log the problem is. Readers at the live edge keep trading.
             self._reject(reason_of(error))
             return False
         self._queued += frames
         if subscription.deferred:
-            # The subscription has more to send. Write now, before the peer's other subscriptions queue their blocks, so
-            # that they are paused too if this fills the socket.
+            # The subscription has more to send. Write now, before the peer's other subscriptions queue their blocks. If
+            # this write fills the socket, they then find the peer paused and queue nothing.
             self.write_queued()
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
         elif frames and subscription.interval_ms:
@@ -338,8 +344,9 @@ class Peer(asyncio.Protocol):
             for each in self._subscriptions.values()
             if each.sent_position < each.appender.levels[SEQUENCED] and not each.awaits_interval
         ]
-        # Send the blocks before the durable ends. Otherwise a standby would learn that the lead's copy of its output is
-        # already durable, and would not publish its own. The two replicas would then never be compared.
+        # Send the blocks before the durable ends. Otherwise a standby would learn that the lead's output is durable
+        # before it had computed the same output. It would then not publish that output, and the two replicas would
+        # never be compared.
         for subscription in behind:
             # After a failed write, send nothing more to readers at level SEQUENCED. The latest blocks may be missing
             # from the log, and a reader that had received them would have to rewind after the restart.

@@ -18,7 +18,7 @@ from exchange.streams.api import (
 from exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
 
 _RUN_RECORDS = 4096
-"""Maximum records per run, because a reader handles a whole run in one call."""
+"""The maximum number of records in a run. A reader handles a whole run in one call, so this keeps each call short."""
 
 
 class LostRecordsError(AssertionError):
@@ -30,7 +30,7 @@ class WriterConnection(Protocol):
 
     wall_clock: Callable[[], UtcNs]
     run_bytes: int
-    """Maximum encoded size of a run of several records, so that it fits in a frame."""
+    """The maximum encoded size of a run, chosen so that the run fits in a frame. A single record may exceed it."""
 
     def schedule_flush(self, writer: "StreamWriter", size: int) -> None:
         """Send the writer's unsent runs, which have grown by `size` bytes, by the end of this event loop iteration."""
@@ -96,7 +96,7 @@ class StreamWriter(Publication):
         return self._from_end
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Discard staged records and continue at `position`. For clocks, whose records are all identical."""
+        """Discard staged records and continue at `position`. Only for a stream of identical records, such as ticks."""
         self.restart()
         self._identical_records = True
         self.next = position
@@ -138,17 +138,18 @@ class StreamWriter(Publication):
         await self._connection.wait_for_progress()
 
     def take_unsent(self) -> list[Run]:
-        """Dequeue the runs to send. Returns none while the stream is not open, or once it is lost."""
+        """Dequeue the runs to send. Return an empty list if the stream is not open, or is lost to another owner."""
         if self.number is None or self.lost:
             return []
         unsent, self._unsent = self._unsent, []
         return unsent
 
     def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
-        """Mark the stream open and queue all retained records from `end` for sending.
+        """Mark the stream open, and queue the retained records from position `end` on for sending.
 
-        Raises LostRecordsError if `end` is below the durable end. Raises ForeignRecordsError if this should be the only
-        writer, but the stream has more records than it has staged.
+        Raises LostRecordsError if `end` is below the durable end that this writer was told earlier. Raises
+        ForeignRecordsError if this should be the only writer, but the stream ends beyond the last record that this
+        writer has staged.
         """
         if end < self.durable:
             raise LostRecordsError(f"{self.partition} {self.name} ends at {end}, below the durable end {self.durable}")
@@ -211,7 +212,10 @@ class OwnedWriter(StreamWriter):
         self.on_wanted: Callable[[], None] | None = None
 
     def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
-        """Mark the stream open. If it has more records than this writer has staged, mark it lost to another owner."""
+        """Mark the stream open, as `StreamWriter.opened` does.
+
+        If a reopened stream ends beyond this writer's position, another owner has written to it, so mark it lost.
+        """
         try:
             super().opened(number, end, durable)
         except ForeignRecordsError:

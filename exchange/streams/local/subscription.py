@@ -16,9 +16,10 @@ from exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, 
 from exchange.streams.local.storage.log_reader import TURN_COST, LogReader
 
 _NOT_PARSED = frozenset({BINDING_NUMBER})
-"""The value of `DeliveryBlock.streams` for a block that was read from the log. Finding its real streams needs parsing.
+"""A placeholder for `DeliveryBlock.streams` in a block that was read from the log.
 
-The value names only the binding stream, which every reader wants. The block is therefore always sent as it is.
+Finding the block's real streams would require parsing it. The placeholder names only the binding stream, which every
+reader wants. `next_frames` therefore sends the block as it is.
 """
 
 
@@ -68,7 +69,7 @@ class ServedSubscription:
     """
     sent_level_end: End = End(0)
     deferred: bool = False
-    """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
+    """Whether `next_frames` has stopped early at a work limit. Delivery continues in the next event loop iteration."""
     awaits_interval: bool = False
     """Whether delivery is paused until the next delivery interval, because a batch was sent in this one."""
     _ignored: frozenset[int] = frozenset()
@@ -77,7 +78,10 @@ class ServedSubscription:
     _log_blocks: Iterator[DeliveryBlock] | None = field(default=None)
 
     def ignore(self, streams: frozenset[int]) -> None:
-        """Ignore these streams, so that blocks containing nothing else are skipped."""
+        """Ignore these streams, so that blocks containing nothing else are skipped.
+
+        The binding stream is never ignored. The call has no effect on a reader that lists its streams.
+        """
         self._ignored |= streams - {BINDING_NUMBER}
 
     def wants(self, stream: Stream) -> bool:
@@ -147,8 +151,9 @@ class ServedSubscription:
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
         """Yield the blocks of the named streams from the log.
 
-        The read normally stops where the cache of recent blocks begins. A final empty block advances the subscription
-        to the position at which it stops.
+        The read stops where the cache of recent blocks begins, or at the end of the reader's level if that comes first.
+        A read that leaves out binding records stops at `bindings_from` at the latest. A final empty block advances the
+        subscription to the position where the read has stopped.
         """
         stop = min(self.appender.recent.first, self.appender.levels[self.level])
         wanted = self._find_numbers(names)
@@ -241,9 +246,11 @@ class ReplicaGroup:
     def start_turn(self, turn: int) -> None:
         """Rotate the lead to the member whose turn it is.
 
-        A member in the sequencer's own process is always preferred, because orders reach it without waking a process. A
-        standby that has published nothing since it became a standby is passed over. It may be hung or replaying
-        history, and would delay every order.
+        If a member runs in the sequencer's own process, every turn is that member's, because orders reach it without
+        waking a process.
+
+        The lead does not change if the chosen member has published nothing since it became a standby. Such a member may
+        be hung or replaying history, and would delay every order.
         """
         member = self.members[turn % len(self.members)]
         member = next((each for each in self.members if each.subscriber.is_in_memory), member)
@@ -255,20 +262,23 @@ class ReplicaGroup:
 class SubscriptionTable:
     """Tracks all subscriptions, and decides which are served at once when a block is sealed or committed.
 
-    Those are the subscriptions that read one of the block's streams, except the standbys of replica groups. The rest
-    are served with the next progress update. This choice affects only when a reader is served, and never what it
-    receives, because `next_frames` examines every block.
+    A subscription is served at once if it reads one of the block's streams and is not a standby in a replica group. The
+    rest are served with the sequencer's next periodic progress update. This choice affects only when a reader is
+    served, and never what it receives, because `next_frames` examines every block.
     """
 
     def __init__(self) -> None:
         self._served: defaultdict[Appender, list[ServedSubscription]] = defaultdict(list)
         self._groups: dict[tuple[Appender, int, str], ReplicaGroup] = {}
         self._readers: defaultdict[Appender, dict[int, list[ServedSubscription]]] = defaultdict(dict)
-        """A cache of the subscriptions that are served at once and want a stream, by appender and stream number."""
+        """A cache of each stream's readers, by appender and stream number. It leaves out standby replicas."""
         self.at_live_edge: dict[ServedSubscription, None] = {}
-        """The subscriptions at level SEQUENCED that have a new block. The sequencer serves and clears them."""
+        """The subscriptions at level SEQUENCED that have a new block.
+
+        The sequencer serves them, and then empties this dict.
+        """
         self._awaiting_commit: dict[ServedSubscription, End] = {}
-        """The subscriptions at a commit level that have a new block, with the end of the last such block."""
+        """The subscriptions that wait for a block to be committed, each with the end of the last such block."""
 
     def add(self, subscription: ServedSubscription) -> None:
         """Start delivering to a subscription."""
@@ -281,7 +291,7 @@ class SubscriptionTable:
         self._start_serving(subscription)
 
     def remove(self, subscription: ServedSubscription) -> None:
-        """Stop delivering to a subscription. If it was a lead replica's, a standby takes its place."""
+        """Stop delivering to a subscription. If it was the lead of a replica group, a standby takes its place."""
         key = subscription.appender, subscription.level, subscription.replica_group
         group = self._groups.get(key)
         if group is None or group.members == [subscription]:

@@ -178,8 +178,8 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
 
     The unit is mantissa / 10**decimals. For example, a tick of 0.05 has mantissa 5 and 2 decimals, so `1.25` gives 25.
 
-    Raises NotANumberError unless the text is ASCII digits with at most one point, within DECIMAL_DIGITS and
-    LARGEST_UNITS. Raises OffUnitError if the value is not a multiple of the unit.
+    The text must be at most DECIMAL_DIGITS ASCII digits, with at most one point. The result must be at most
+    LARGEST_UNITS. Raises NotANumberError otherwise. Raises OffUnitError if the value is not a multiple of the unit.
     """
     whole, _, fraction = text.partition(b".")
     digits = whole + fraction

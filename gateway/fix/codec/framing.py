@@ -1,6 +1,6 @@
 """Splits a byte stream into frames, and encodes outbound frames.
 
-Only BodyLength and CheckSum delimit a frame (FIX 4.4 vol. 2, message integrity).
+The end of a frame is found from BodyLength, and verified with CheckSum (FIX 4.4 vol. 2, message integrity).
 """
 
 import re
@@ -71,9 +71,10 @@ class Framing:
     """The frame parser of one connection.
 
     `receive` buffers bytes, and `next_frame` returns the body of the next valid frame (from 35= to the SOH before 10=).
-    Garbled input is counted in `garbled` and skipped up to the next `8=FIX`, so that no valid frame is lost. Parsing
-    stops, with the reason in `failure`, when `message_bytes` or `garbled_messages` is exceeded. Frames and counts do
-    not depend on how the input is split across reads.
+    Garbled input is counted in `garbled` and skipped up to the next `8=FIX`, so that no valid frame is lost.
+
+    Parsing stops for good if a frame is longer than `message_bytes`, or if `garbled` exceeds `garbled_messages`.
+    `failure` then has the reason. Frames and counts do not depend on how the input is split across reads.
     """
 
     __slots__ = (
@@ -101,7 +102,7 @@ class Framing:
         self.begin_string = begin_string
         self.garbled = 0
         self.garbled_frames: list[bytes] | None = None
-        """An optional list that collects the bytes of each garbled frame, up to the limit `garbled_messages`."""
+        """An optional list that collects the bytes of each garbled frame, until too many of them stop the parser."""
         self.on_garbled: Callable[[str], None] | None = None
         """An optional callback for each garbled message. It receives an explanation of the fault, for the operator."""
         self.public_password: bytes | None = None
@@ -137,13 +138,16 @@ class Framing:
         return self._buffer[self._frame_at : self._at]
 
     def receive(self, data: bytes) -> None:
-        """Buffer bytes. Chunks are joined only once their frame is complete."""
+        """Buffer bytes. `next_frame` joins the chunks later, once as many bytes have arrived as it is waiting for."""
         if not self.failure:
             self._pending.append(data)
             self._pending_bytes += len(data)
 
     def next_frame(self) -> bytes | OtherBeginString | None:
-        """Return the body of the next valid frame; None if more bytes are needed or `failure` is set."""
+        """Return the body of the next valid frame; None if more bytes are needed or `failure` is set.
+
+        A valid frame of another FIX version is returned as an OtherBeginString.
+        """
         if self._pending_bytes and not self._join():
             return None
         # Fast path for a complete, valid frame.
@@ -335,7 +339,7 @@ _SHARED_PREFIX_CACHE_SIZE = 4_096
 _PREFIXES: dict[bytes, dict[int, tuple[bytes, int]]] = {}
 """A cache of encoded BeginString(8) and BodyLength(9) fields, with their checksum, by BeginString and body length.
 
-All sessions share the cache, because market data messages have thousands of different lengths.
+Market data messages have thousands of different lengths, so the cache gets large. All sessions therefore share it.
 """
 
 
@@ -409,7 +413,7 @@ class FrameEncoder:
         return self._prefixes[length]
 
 
-# Cached, because the reports from one block of the log go to all sessions with the same SendingTime.
+# Cached, because all sessions use the same SendingTime for the reports from one block of the log.
 @lru_cache(maxsize=4)
 def _format_time(nanoseconds: UtcNs, decimals: int) -> bytes:
     text = timestamp_text(nanoseconds)

@@ -27,16 +27,16 @@ _DATA_LENGTH = re.compile(rb"\x01(?:%b)=" % b"|".join(DATA_TAGS))
 _SECRET = re.compile(rb"(?<!\x01\d)(?<!\x01\d\d)(?:%b)=([^\x01]*)" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
 """Matches a secret field, such as Password(554), and captures its value.
 
-No delimiter is required before the tag, because a garbled frame may lack it. The last digits of a longer tag do not
-match, such as the 89 in 789.
+No delimiter is required before the tag, because a garbled frame may lack it. But the lookbehinds keep the end of a
+longer tag from matching. For example, tag 789 is not taken for Signature(89).
 """
 
 
 def has_trailer(data: bytes) -> bool:
     """Return whether the frame at the start of `data` already has a CheckSum(10), even with a wrong delimiter.
 
-    If so, the sender considers the frame complete, whatever BodyLength(9) says. The result is False for a frame with a
-    data field, because the data could contain `10=`.
+    If so, the sender considers the frame complete, whatever BodyLength(9) says. The result is False if the input has a
+    FIX data field, such as RawData(96), because that field's value could contain `10=`.
     """
     if (start := _START.match(data)) is None:
         return False
@@ -91,8 +91,8 @@ def _explain_checksum(summed: bytes, value: bytes, public_password: bytes | None
     if all(secret == public_password for secret in _SECRET.findall(summed)):
         return f"CheckSum(10) is {_show(value)}, but must be {right:03}"
     # The frame has a password, so withhold the correct CheckSum. The message log has all the rest of the frame, so a
-    # reader could work out the sum of the password's bytes. The size of the error is withheld too, because a wrong
-    # CheckSum is often a placeholder such as 000.
+    # reader could work out the sum of the password's bytes. Do not say by how much the CheckSum is wrong either. A
+    # wrong CheckSum is often a placeholder such as 000, so the difference would reveal the correct one.
     if len(value) != 3 or not value.isdigit() or int(value) > 255:
         return "CheckSum(10) must have three digits, from 000 to 255"
     return "CheckSum(10) must be the sum of all bytes before 10=, modulo 256; it is hidden in a message with a password"

@@ -37,7 +37,8 @@ class Layout(msgspec.Struct, frozen=True):
     emit for a matching message.
 
     The expression cannot check everything. The caller must still check BodyLength, CheckSum and the four values that
-    `pick` selects from the capture groups: SenderCompID, MsgSeqNum, SendingTime and the body's timestamp.
+    `pick` selects from the capture groups: SenderCompID, MsgSeqNum, SendingTime and the body's timestamp. If the body
+    has no timestamp, the fourth value is SendingTime again.
     """
 
     event: type[ApplicationMessage]

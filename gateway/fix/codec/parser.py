@@ -44,8 +44,10 @@ def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
 def _has_only_plain_tags(fields: Fields, dictionary: DataDictionary) -> bool:
     """Return whether the fast path may accept tags that the dictionary does not know.
 
-    It may if the dictionary has no message definitions, and each tag is a valid number that starts neither a group nor
-    a data field.
+    It may if all of these hold:
+    - The dictionary has no message definitions.
+    - The message has a MsgType(35).
+    - Each tag is a valid number, and starts neither a group nor a data field.
     """
     return (
         not dictionary.messages
@@ -76,8 +78,9 @@ def _read_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
             at = _add_field(body, at, fields, groups, data_tags)
         except _InvalidFieldError as error:
             # Keep the first violation, but go on parsing to find MsgSeqNum(34), which the Reject needs. A later
-            # violation replaces the first if it makes the message garbled. But it does not replace a wrong data length,
-            # because the "fields" after a wrong length may really be the contents of the data field.
+            # violation that makes the message garbled replaces the first. The exception is a first violation in the
+            # length of a data field. The "fields" after a wrong length may really be the contents of the data field, so
+            # their violations mean nothing.
             found = FieldViolation(error.reject_reason, error.tag, error.detail, fields)
             if violation is None or (error.reject_reason is None and violation.tag not in data_tags):
                 violation = found
@@ -170,7 +173,11 @@ def _read_data(body: bytes, at: int, length_tag: bytes, length: bytes, data_tag:
 def _read_group(
     body: bytes, at: int, count_tag: bytes, count: bytes, definition: GroupDefinition, data_tags: Mapping[bytes, bytes]
 ) -> tuple[Group, int]:
-    """Return a group and its end offset. Each entry starts with the delimiter tag and repeats no tag."""
+    """Return a group and its end offset.
+
+    The delimiter tag starts a new entry, and so does a tag that the current entry already has. If `requires_delimiter`
+    is set, an entry that starts with any tag but the delimiter is an error.
+    """
     delimiter, members, groups, requires_delimiter = definition
     expected = parse_unsigned(count, 5)
     if expected < 0:

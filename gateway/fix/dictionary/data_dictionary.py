@@ -81,8 +81,8 @@ class GroupDefinition(NamedTuple):
 class MessageDefinition(NamedTuple):
     """The definition of a message type.
 
-    `tags` has the tags that are allowed outside groups, and `required` lists the mandatory ones. `groups` has the
-    repeating groups by count tag, including the groups of the header.
+    `tags` has the tags that are allowed after the header and outside groups. `required` lists the mandatory ones.
+    `groups` has the repeating groups by count tag, including the groups of the header.
     """
 
     tags: frozenset[bytes]
@@ -95,7 +95,8 @@ class DataDictionary:
     """The messages that a counterparty may send in one FIX version.
 
     A dictionary without `messages`, such as `DataDictionary(b"FIX.4.4")`, checks only what the session protocol needs.
-    It accepts any MsgType and any tag, parses only `groups`, and keeps the first value of a repeated tag.
+    It accepts any MsgType and any tag, and keeps the first value of a repeated tag. A repeating group is parsed as a
+    group only if it is listed in `groups`.
     """
 
     begin_string: bytes
@@ -124,5 +125,8 @@ class DataDictionary:
         return tags.difference(framing, self.data_tags, self.groups, *(it.groups for it in self.messages.values()))
 
     def is_standard_type(self, msg_type: bytes) -> bool:
-        """Whether this FIX version defines an application MsgType. Always True for a dictionary without `messages`."""
+        """Whether `msg_type` is an application MsgType of this FIX version.
+
+        Always True for a dictionary without `messages`.
+        """
         return msg_type in self.standard_types or not self.messages

@@ -101,7 +101,8 @@ class _DictionaryFile:
         self._expanded: dict[str, _Members | None] = {}
         """A cache of expanded components, by name.
 
-        The value is None while a component is being expanded. Finding None therefore shows that it contains itself.
+        The value is None while a component is being expanded. So a lookup that finds None has found a component that
+        contains itself.
         """
 
     def error(self, problem: str) -> DictionaryError:
@@ -132,7 +133,7 @@ class _DictionaryFile:
         values = tuple(dict.fromkeys(self.read_attribute(value, "enum") for value in element.iterfind("value")))
         is_open = element.get("allowOtherValues") == "true"
         if type_.upper() == "CHAR" and self.version in ("FIX.4.0", "FIX.4.1"):
-            type_ = "STRING"  # before FIX 4.2, a char value has any length
+            type_ = "STRING"  # before FIX 4.2, a CHAR value can have any length
         self.fields[tag] = FieldDefinition(name, type_.upper(), () if is_open else values)
 
     def read_members(self, parent: Element) -> _Members:

@@ -21,10 +21,11 @@ _EARLY_INTERVAL_NS = 5 * SECOND_NS
 It limits the load on the journal, in which each request costs two records.
 """
 _USUAL_HEART_BT_INT_S = 30
-"""The usual HeartBtInt(108), in seconds. For a peer with a multiple of it, early requests wait that much longer.
+"""The usual HeartBtInt(108), in seconds.
 
-For example, a HeartBtInt of 90 triples the wait. A peer that chooses a long interval, such as a test script, wants few
-session messages.
+If the peer's HeartBtInt is N times as long, the delay of an early request is N times as long too. N is rounded down,
+and is at least 1. For example, a HeartBtInt of 90 triples the delay. A peer that chooses a long interval, such as a
+test script, wants few session messages.
 """
 
 
@@ -32,9 +33,9 @@ class AckTracker:
     """Tracks which outbound messages the peer has acknowledged, and when to send a TestRequest to find out.
 
     There are two kinds of request:
-    - An *early* request is sent `early_delay_ns` after a report, but only if no earlier request is unanswered. A delay
-      of 0 disables early requests.
-    - A *regular* request is sent up to a heartbeat interval after any application message, even if an earlier request
+    - An *early* request is sent at least `early_delay_ns` after a report, and only once all previous requests have been
+      answered. A delay of 0 disables early requests.
+    - A *regular* request is sent up to a heartbeat interval after any application message, even if a previous request
       is unanswered.
 
     The counter in TestReqID(112) continues across sequence resets, so that a late answer cannot acknowledge messages
@@ -66,7 +67,10 @@ class AckTracker:
         self.early_request_at: DeadlineNs = 0
         """When the early TestRequest that follows a report is due, or 0 for never."""
         self.may_ask_early = self._early_delay_ns > 0
-        """Whether an early request may be scheduled: none is scheduled yet, and no request is unanswered."""
+        """Whether an early request may be scheduled.
+
+        It is False if early requests are disabled, if one is already scheduled, or if any request awaits its answer.
+        """
         self._pause_until: DeadlineNs = 0
         self._requests: dict[bytes, int] = {}
         """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
@@ -116,10 +120,11 @@ class AckTracker:
         self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
 
     def on_resend_request(self, msg_seq_num: int) -> None:
-        """Handle the peer's ResendRequest from `msg_seq_num`, which acknowledges all earlier messages.
+        """Handle the peer's ResendRequest, whose BeginSeqNo(7) is `msg_seq_num`.
 
-        Only the first ResendRequest of a recovery counts as an acknowledgement. A peer may request each of several gaps
-        separately, so a later request does not show that the earlier gaps are filled.
+        The first ResendRequest of a recovery acknowledges all messages before `msg_seq_num`. Later requests acknowledge
+        nothing. A peer may request each of several gaps separately, so a later request does not show that the earlier
+        gaps are filled.
         """
         if not self._resend_requested:
             self.acknowledge(msg_seq_num - 1)

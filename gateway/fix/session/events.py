@@ -8,7 +8,7 @@ from gateway.fix.codec.messages import ApplicationMessage
 
 
 class LogonReceived(NamedTuple):
-    """The first message of an accepted connection. The driver finds the session and checks the credentials.
+    """The first message of an inbound connection. The driver finds the session and checks the credentials.
 
     `begin_string` gives the FIX version. `username` (553) and `password` (554) are None if absent. Never log them.
     """
@@ -44,7 +44,10 @@ class ResetReceived(NamedTuple):
 
 
 class LoggedOut(NamedTuple):
-    """Logouts have been exchanged, or the peer rejected our Logon. `text` is the peer's Text(58), or empty."""
+    """The peer sent a Logout. `text` is its Text(58), or empty.
+
+    The Logout may start an exchange, answer our Logout, or reject our Logon.
+    """
 
     text: bytes
 
@@ -109,7 +112,7 @@ class MessageReceived(NamedTuple):
     `frame` is the bytes received, from 8= to the SOH after CheckSum. `msg_seq_num` is -1 if it is unreadable.
 
     `in_sequence` means that the message consumed its MsgSeqNum. Each such message is reported once, in sequence order.
-    It is False for a duplicate, a SequenceReset-Reset or a queued message that a gap fill skipped, among others.
+    The flag is False for a duplicate, a SequenceReset-Reset or a queued message that a gap fill skipped, among others.
     """
 
     sequence_index: int

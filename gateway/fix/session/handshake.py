@@ -34,7 +34,10 @@ A larger difference suggests a replayed Logon, and not a wrong clock.
 HEART_BT_INT_MIN_S = 1
 """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 LOGOUT_TIMEOUT_S = 2
-"""Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
+"""The seconds to wait after we send a Logout, before the connection is closed.
+
+If we initiated the exchange, we wait for the peer's Logout. If we replied, we wait for the peer to disconnect.
+"""
 _LONGEST_LOGOUT_S = 60
 """How long after our Logout, in seconds, `extend_logout` may still extend the timeout for a slow peer."""
 _LOGON_HEADER = {
@@ -144,7 +147,8 @@ def _find_header_fault(fields: Fields, now: Instant) -> str:
 class Handshake:
     """Handles the Logon and Logout exchanges of a session.
 
-    If a Logon's MsgSeqNum is too high, this class only queues the Logon. The caller must request the missing messages.
+    If a Logon's MsgSeqNum is too high, the exchange still completes, and the Logon is queued behind the gap. This class
+    sends no ResendRequest: the caller must request the missing messages.
     """
 
     def __init__(
@@ -181,7 +185,7 @@ class Handshake:
         return self._pending is not None and self._pending.fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
 
     def on_first_logon(self, logon: InboundMessage, deadline: DeadlineNs) -> None:
-        """Hold an accepted connection's Logon for `accept` or `reject`."""
+        """Hold the first Logon of an inbound connection until `accept` or `reject` is called."""
         self._pending, self._first_logon = logon, logon.fields
         self._state.handshake_deadline = deadline
         self._state.transition(SessionTrigger.LOGON_RECEIVED)
@@ -238,8 +242,8 @@ class Handshake:
 
         A Logout is unsafe if the peer may have missed messages, because its engine could count the Logout in place of
         one of them (decision 28). The driver would then have to repeat those messages, and anyone could force that by
-        sending a wrong password. Such a peer therefore gets the Logout only if the reason is in LOGOUT_REQUIRED, or if
-        its Logon resets the sequence numbers.
+        sending a wrong password. So a peer that may have missed messages gets the Logout in only two cases: the reason
+        is in LOGOUT_REQUIRED, or the Logon asks to reset the sequence numbers.
 
         `has_backlog` means that the driver has undelivered messages for the peer. They count as missed messages too.
         """
@@ -292,8 +296,8 @@ class Handshake:
             state.schedule_ack_request(now)
             state.schedule_early_request(now)
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
-        # The peer uses NextExpectedMsgSeqNum(789), so neither side sends a ResendRequest. Resend what the peer lacks,
-        # and wait for it to resend what we lack.
+        # If the peer's Logon has NextExpectedMsgSeqNum(789), neither side sends a ResendRequest. Resend what the peer
+        # lacks, and wait for it to resend what we lack.
         if peer_expects > 0 and not reset:
             if peer_expects < reply_seq_num:
                 state.queue_resend(peer_expects, reply_seq_num)
@@ -311,7 +315,7 @@ class Handshake:
         self._wait(SessionTrigger.LOGON_SENT, self._limits.logon_timeout_s, now)
 
     def on_logon_reply(self, reply: InboundMessage, now: Instant) -> None:
-        """Handle the reply to the initiator's Logon, which must be a Logon or a Logout."""
+        """Handle the reply to the initiator's Logon. The reply must be a Logon or a Logout."""
         state, fields = self._state, reply.fields
         is_unsolicited_reset = fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y" and not self._reset_requested
         if problem := self._describe_invalid_reply(reply, now):
@@ -357,14 +361,17 @@ class Handshake:
     # Logout.
 
     def begin_logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> bool:
-        """Initiate a Logout and return True, unless the session is not established or either side has a gap."""
+        """Send the first Logout of an exchange, if possible. Return whether it was sent.
+
+        It is not sent if the session is not established, if we have a gap, or if the peer is recovering a gap.
+        """
         state = self._state
         return (
             state.is_established and not state.gap.highest and self._writer.send_logout(b"", now, reason, acknowledge)
         )
 
     def logout(self, reason: Reason | None, acknowledge: bool, timeout_s: int, now: Instant) -> None:
-        """Send a Logout and wait for the reply, or close at once if the peer could not process a Logout."""
+        """Send a Logout and wait for the reply. If `begin_logout` refuses to send one, close the connection at once."""
         state = self._state
         if not state.gap.highest:
             self._request_last_ack(now)
@@ -376,7 +383,7 @@ class Handshake:
             state.close("logout before the logon was complete")
 
     def logout_and_close(self, reason: Reason, now: Instant) -> None:
-        """Send a Logout if the peer can process one, and close without waiting for the reply."""
+        """Send a Logout if `begin_logout` allows it, and close the connection without waiting for a reply."""
         if self.begin_logout(reason, now):
             self._state.close(reason.text)
         else:
@@ -387,9 +394,9 @@ class Handshake:
         state = self._state
         state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
         state.outbound_gap.has_peer_logged_out = True
-        # Ask for a last acknowledgement, unless the peer logs out because of a wrong MsgSeqNum. In that case it has not
-        # accepted our messages. Only Text(58) shows the reason, for which the standard suggests "MsgSeqNum too low,
-        # expecting X but received Y".
+        # Ask for a last acknowledgement, unless the peer logs out because of a wrong MsgSeqNum. Such a peer has not
+        # accepted our messages. A Logout gives its reason only in Text(58). For a wrong MsgSeqNum, the standard
+        # suggests the text "MsgSeqNum too low, expecting X but received Y".
         is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
         if is_in_order:
             self._request_last_ack(now)
@@ -409,7 +416,8 @@ class Handshake:
     def _request_last_ack(self, now: Instant) -> None:
         """Send a TestRequest directly before our Logout, so that the peer acknowledges its reports (decision 261).
 
-        The Logout does not wait for the answer.
+        The Logout does not wait for the answer. The request is skipped if all reports are acknowledged, if the peer is
+        recovering a gap, or if its Logout counts as an acknowledgement.
         """
         state = self._state
         is_recovering = state.outbound_gap.position is PeerPosition.BEHIND
@@ -417,7 +425,10 @@ class Handshake:
             self._writer.request_ack(now)
 
     def extend_logout(self, now: Instant) -> None:
-        """Restart the Logout timeout if the peer has yet to answer a TestRequest that asks for an acknowledgement."""
+        """Restart the Logout timeout if the peer has yet to answer a TestRequest that asks for an acknowledgement.
+
+        This has no effect once _LONGEST_LOGOUT_S have passed since our Logout.
+        """
         state = self._state
         is_logging_out = state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED)
         may_extend = now.monotonic - self._waiting_since < _LONGEST_LOGOUT_S * SECOND_NS

@@ -75,7 +75,7 @@ class InboundGap:
         MsgSeqNum, because the peer may then drop the request.
         """
         self.recent_requests: deque[int] = deque(maxlen=_RECENT_REQUESTS)
-        """MsgSeqNum(34) of the latest ResendRequests that were sent."""
+        """The MsgSeqNum(34) of each of our latest ResendRequests."""
         self.highest = 0
         """The highest MsgSeqNum received out of sequence; 0 if there is no gap."""
         self.is_request_deferred = False
@@ -105,7 +105,11 @@ class InboundGap:
         return message
 
     def advance(self, expected: int, now: MonotonicNs) -> None:
-        """Note the next expected MsgSeqNum. Once it has passed the gap, clear the gap and the outstanding request."""
+        """Note the next expected MsgSeqNum.
+
+        The outstanding request ends once `expected` is above `requested_until`. The gap ends once `expected` is above
+        `highest`.
+        """
         if expected > self._last_expected:
             self._last_expected = expected
             self.progress_at = now
@@ -137,14 +141,18 @@ class InboundGap:
         return True
 
     def was_requested(self, msg_seq_num: int) -> bool:
-        """Whether our ResendRequests covered this MsgSeqNum.
+        """Whether the peer may have resent this MsgSeqNum in answer to our ResendRequests.
 
-        A request with EndSeqNo(16)=0 has no upper limit, so it also covers the messages that we had already queued.
+        That range runs from the start of our first request to the highest MsgSeqNum received out of sequence. It
+        includes messages that we had already received, because a request with EndSeqNo(16)=0 has no upper limit.
         """
         return self._requested_from <= msg_seq_num <= self._highest_queued
 
     def is_duplicate(self, msg_seq_num: int, fields: Fields) -> bool:
-        """Whether this is an exact copy of a message that waited behind the latest gap, and has been processed."""
+        """Whether this is a copy of a message that was queued behind the latest gap and has since been processed.
+
+        All fields must be equal, apart from _TRANSMISSION_TAGS.
+        """
         return self._processed_digests.get(msg_seq_num) == _digest(fields)
 
 

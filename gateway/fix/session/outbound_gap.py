@@ -1,4 +1,4 @@
-"""Decides whether it is safe to send the peer a Logout or a Reject(3), or whether it may still be missing messages.
+"""Decides whether it is safe to send a Logout or a Reject(3), which depends on whether the peer may lack messages.
 
 QuickFIX counts a Logout or a Reject as the message that it expects next, whatever the MsgSeqNum. QuickFIX/n does the
 same with a Logout. Suppose that the peer has missed report 7, and then receives a Logout with MsgSeqNum 10. It counts
@@ -40,10 +40,11 @@ class OutboundGap:
 
     def __init__(self, acks: AckTracker, resends: Resends, first_seq_num: int, last_application: int) -> None:
         self.has_peer_logged_out = False
-        """Whether the peer has sent a Logout. If it sent no ResendRequest before, this shows that it has no gap.
+        """Whether the peer has sent a Logout.
 
-        A peer that finds a gap at Logon always sends its ResendRequest before a Logout. An order would not show the
-        same, because another thread of the peer's program can send it ahead of the ResendRequest.
+        A peer that finds a gap at Logon always sends its ResendRequest before a Logout. So a Logout with no earlier
+        ResendRequest shows that the peer has no gap. Receiving an order would not show this, because another thread of
+        the peer's program can send the order ahead of the ResendRequest.
         """
         self.peer_logout_covers = 0
         """The last MsgSeqNum that the peer's Logout is taken to acknowledge. It stays 0 without `trust_logout`."""
@@ -133,9 +134,9 @@ class OutboundGap:
     def on_reject_written(self, msg_seq_num: int, last_application: int) -> None:
         """Note that we have sent a Reject.
 
-        A Reject can make the peer lose an earlier message even if it has no gap. When QuickFIX disconnects, it discards
-        its unprocessed input, but still adds one to its expected MsgSeqNum for each Reject in that input. After the
-        next Logon, it therefore does not request the first message that it discarded.
+        A Reject can make the peer lose an earlier message even if the peer has no gap. When QuickFIX disconnects, it
+        discards its unprocessed input, but still adds one to its expected MsgSeqNum for each Reject in that input.
+        After the next Logon, it therefore does not request the first message that it discarded.
         """
         self.may_be_miscounted = True
         self._last_before_reject = max(self._last_before_reject, min(last_application, msg_seq_num - 1))
@@ -145,7 +146,10 @@ class OutboundGap:
         self._withheld = self._withheld[0] if self._withheld else msg_seq_num, msg_seq_num
 
     def on_resend_ended(self) -> None:
-        """Queue the Rejects that were held back as an extra resend, once the peer's gap is filled."""
+        """Release the held-back Rejects if the peer's gap is now filled.
+
+        Those that the peer has not requested are queued as an extra resend.
+        """
         if self._withheld and self.position is not PeerPosition.BEHIND:
             (first, last), self._withheld = self._withheld, None
             if last > self._requested_until:

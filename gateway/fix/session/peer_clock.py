@@ -8,9 +8,9 @@ peer's socket, in the network or in our own queue.
 If the peer's clock is stepped back, all its later messages look delayed. Two things distinguish a step from a delay:
 - We send a TestRequest. The peer stamps its answer after we sent the request, however late the answer arrives. So the
   time of the request minus the answer's SendingTime is a lower bound for the offset.
-- The peer may not answer, so we also watch for a SendingTime that goes backwards, which a delay cannot cause. If
-  SendingTime has not jumped forward again a second later, the clock was stepped. Otherwise a single message had an old
-  timestamp.
+- The peer might not answer, so we also watch for a SendingTime that goes backwards, which a delay cannot cause. If
+  SendingTime jumps forward again within a second, a single message had an old timestamp. If it does not, the clock was
+  stepped.
 """
 
 import re
@@ -67,7 +67,10 @@ class PeerClock:
         self._latest, self._connected_at, self._next_request_at = 0, now.monotonic, 0
 
     def measure_delay(self, sending_time: UtcNs, now: Instant) -> int:
-        """Return a message's delay in nanoseconds, compared with the fastest message on this connection."""
+        """Return a message's delay in nanoseconds, compared with the fastest message on this connection.
+
+        A SendingTime of whole seconds may have been rounded down, so up to a second of its delay is not counted.
+        """
         offset_ns = now.monotonic - sending_time
         before_ns, self._own_offset_ns = self._own_offset_ns, now.monotonic - now.wall
         if (own_step_ns := self._own_offset_ns - before_ns) > _RESOLUTION_NS and self._offset_ns is not None:
@@ -103,7 +106,10 @@ class PeerClock:
             self._step = None
 
     def ask_if_late(self, delay_ns: int, now: Instant) -> None:
-        """Send a TestRequest if a delay exceeds `ask_above_ns`. The answer shows whether the peer's clock stepped."""
+        """Send a TestRequest if a delay exceeds `ask_above_ns`. The answer shows whether the peer's clock stepped.
+
+        At most one such request is sent every _ASK_AGAIN_NS.
+        """
         if self.ask_above_ns is not None and delay_ns > self.ask_above_ns and now.monotonic >= self._next_request_at:
             self._next_request_at = now.monotonic + _ASK_AGAIN_NS
             test_req_id = b"CLOCK-%d" % ((now.monotonic - self._connected_at) // MILLISECOND_NS)
@@ -118,10 +124,11 @@ class PeerClock:
                 self._offset_ns, self._step = max(self._offset_ns, asked_at - sending_time), None
 
     def is_only_delayed(self, sending_time: UtcNs, max_skew_ns: int, now: Instant) -> bool:
-        """Return whether an old SendingTime is explained by a delay, and not by a peer clock that is too far behind.
+        """Return whether a SendingTime is old only because its message was delayed.
 
-        A delay does not reorder messages. So a SendingTime that is older than that of an earlier message is not
-        excused.
+        Both of these must hold:
+        - The peer's clock, as estimated from the offset, is at most `max_skew_ns` behind ours.
+        - No earlier message had a SendingTime more than _RESOLUTION_NS later. A delay does not reorder messages.
         """
         if self._offset_ns is None or sending_time < self._latest - _RESOLUTION_NS:
             return False

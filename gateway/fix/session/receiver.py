@@ -129,8 +129,9 @@ class MessageReceiver:
     def _process_layouts(self, framing: Framing, now: Instant) -> bool:
         """Process consecutive messages that match a learned layout. This is a faster equivalent of `_on_frame`.
 
-        If a message needs the slow path, process it there, stop and return True. The session's state may then have
-        changed, so the caller must check it again.
+        A message with a wrong timestamp, MsgSeqNum or SenderCompID is passed to `_on_message`. This method then stops
+        and returns True. The session's state may have changed, so the caller must check it again. In all other cases,
+        the result is False.
         """
         state = self._state
         events, expected, peer = state.events, state.next_in, self._settings.target_comp_id
@@ -144,7 +145,7 @@ class MessageReceiver:
                 valid_time = sending_time if self._validator.has_valid_times(sending_time, timestamp, now) else b""
                 checked_timestamp = timestamp
             msg_seq_num = state.next_in
-            fields = dict(zip(layout.tags, values))  # noqa: B905 (one group per tag; the keyword is slow)
+            fields = dict(zip(layout.tags, values))  # noqa: B905 (equal lengths; passing `strict` is slow)
             if not valid_time or int(number) != msg_seq_num or sender != peer:
                 self._on_message(InboundMessage(fields), now)
                 return True
@@ -238,7 +239,8 @@ class MessageReceiver:
     def _sequence(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
         """Process, queue or reject a message, depending on how its MsgSeqNum compares with the expected one.
 
-        The MsgSeqNum is not compared for a SequenceReset-Reset, or for a Logon with ResetSeqNumFlag(141)=Y.
+        Two messages skip this comparison: a SequenceReset-Reset, and a Logon that resets the sequence numbers. Such a
+        Logon has ResetSeqNumFlag(141)=Y and MsgSeqNum 1, and is not marked PossDupFlag(43)=Y.
         """
         state, fields = self._state, message.fields
         msg_type = fields.get(Tag.MSG_TYPE, b"")
@@ -293,7 +295,11 @@ class MessageReceiver:
         state.enqueue(msg_seq_num, message)
 
     def _on_seq_num_too_low(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
-        """End the session for a MsgSeqNum that is too low, except in a duplicate, a Logout or a ResendRequest."""
+        """Handle a message whose MsgSeqNum is too low, normally by ending the session.
+
+        There are exceptions. A duplicate is ignored, or rejected if its OrigSendingTime(122) is missing or invalid.
+        A Logout or a valid ResendRequest is processed.
+        """
         state = self._state
         if fields.get(Tag.POSS_DUP_FLAG) == b"Y":
             if violation := validate_poss_dup(msg_type, fields):
@@ -304,8 +310,8 @@ class MessageReceiver:
             self._on_resend_request(msg_seq_num, fields, now)
         elif msg_type == SEQUENCE_RESET and state.gap.was_requested(msg_seq_num):
             pass  # Ignore a duplicate gap fill that lacks 43=Y. Some engines, such as asyncfix, omit the flag.
-        # End the session, unless this is an exact copy of a processed message. After a garbled message, some peers
-        # resend all later messages without 43=Y.
+        # End the session, unless this is a copy of a processed message. After a garbled message, some peers resend all
+        # later messages without 43=Y.
         elif not state.gap.is_duplicate(msg_seq_num, fields):
             state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
             reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
@@ -402,6 +408,8 @@ class MessageReceiver:
     def _read_acknowledgement(self, msg_type: bytes, fields: Fields, now: Instant) -> None:
         """Record any acknowledgement in a valid message: the answer to a TestRequest, or LastMsgSeqNumProcessed(369).
 
+        Nothing is recorded while we are resending, or from a message with PossDupFlag(43)=Y.
+
         Tag 369 is trusted only in a Heartbeat or Logout that is not a reply. In a reply, such as a gap fill, engines
         set it to the MsgSeqNum of the message that they are answering, even if they lack earlier messages.
         """
@@ -453,7 +461,7 @@ class MessageReceiver:
             self._reject(msg_seq_num, FieldViolation(SessionRejectReason.INVALID_MSG_TYPE, b"", "", fields), now)
 
     def _reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> None:
-        """Send a Reject(3), and end the session if a CompID or the SendingTime is wrong."""
+        """Send a Reject(3). End the session too if the reason is a wrong CompID or an inaccurate SendingTime."""
         rejected = self._writer.send_reject(msg_seq_num, violation, now)
         self._state.events.append(rejected)
         if violation.reject_reason in _FATAL_REJECTS and not self._state.is_closing:

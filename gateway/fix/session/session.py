@@ -7,15 +7,17 @@ passed.
 Acceptor, per connection:
     connection = UnidentifiedConnection(dictionaries, limits, now)
     logon = connection.receive(data, now)              # None: more bytes are needed, or close_reason is set
-    session = sessions.get(logon.sender_comp_id)       # unknown, wrong target or port, connected: close silently
+    session = sessions.get(logon.sender_comp_id)
+    ... close silently if the session is unknown or already connected, or if the TargetCompID or the port is wrong ...
     session.connect(connection, logon, now)            # stop reading the socket
     ... check logon.username and logon.password in a thread ...
     events = session.accept_logon(now)                 # or session.reject_logon(reason, now)
     events += session.receive(b"", now)                # process buffered input, then resume reading
 Initiator, per connection:
     session.start(now, heart_bt_int=30, username=..., password=..., reset=True)
+
 Both call `disconnected()` when either side closes the socket.
-A rejected Logon changes only the next outbound sequence number, because the Logout consumes one.
+A rejected Logon changes only the next outbound sequence number, because the Logout that rejects it consumes a number.
 The driver stores the entries from `drain_sent` and uses them to serve the peer's ResendRequests.
 """
 
@@ -144,12 +146,13 @@ class Session:
     """The driver's interface to one FIX session, which has at most one connection at a time.
 
     It routes each call to the part responsible: MessageReceiver, MessageWriter, Handshake or HeartbeatTimer. Sequence
-    numbers survive a reconnect, but the driver must persist them.
+    numbers survive a reconnect. To keep them across a restart, the driver must store `numbers`.
     """
 
     def __init__(self, settings: SessionSettings, numbers: SequenceState = SequenceState()) -> None:  # noqa: B008
         self.settings = settings
-        # None of these objects refers back to the session, so it is freed without the garbage collector.
+        # None of these objects refers back to the session. With no reference cycle, the session is freed without the
+        # garbage collector.
         self._state = state = ProtocolState(settings, numbers)
         self.progress: SessionProgress = state
         """Direct access to the state that a driver reads for every message. It is faster than the properties below."""
@@ -203,7 +206,10 @@ class Session:
 
     @property
     def trusted_seq_num(self) -> int:
-        """The last MsgSeqNum that the exchange of Logouts acknowledges. It is 0 unless `trust_logout` was called."""
+        """The last MsgSeqNum that the peer is assumed to have processed, because both sides have sent a Logout.
+
+        It is 0 if the peer may still lack a message. Without a call of `trust_logout`, it is always 0.
+        """
         return self._state.outbound_gap.trusted_seq_num
 
     @property
@@ -338,8 +344,10 @@ class Session:
     ) -> None:
         """Send a Logout. `close_expected` is set when the reply arrives, or after `timeout_s`.
 
-        With `acknowledge`, the Logout carries LastMsgSeqNumProcessed(369). Before the session is established, and
-        during a resend, the connection closes immediately without a Logout.
+        With `acknowledge`, the Logout carries LastMsgSeqNumProcessed(369).
+
+        In two cases, the connection closes at once without a Logout: before the session is established, and while the
+        peer is recovering a gap, such as during a resend.
         """
         self._handshake.logout(reason, acknowledge, timeout_s, now)
 
@@ -385,7 +393,10 @@ class Session:
         return data
 
     def drain_sent(self) -> list[SentEntry]:
-        """Return an entry for every message sent and every sequence reset since the last call, in order."""
+        """Return entries for all messages sent and all sequence resets since the last call, in order.
+
+        One ReportsSent entry can cover several messages.
+        """
         entries, self._state.sent = self._state.sent, []
         return entries
 
@@ -403,8 +414,8 @@ class Session:
         `stream` and `positions` locate the source records for a resend. `poss_resend` means that the bodies carry
         PossResend(97)=Y. `replayed` means that the peer has asked for a replay of these records.
 
-        Sequence numbers are consumed even while the peer is disconnected. It detects the gap at its next Logon, and
-        requests a resend.
+        Sequence numbers are consumed even while the peer is disconnected. The peer detects the gap at its next Logon,
+        and requests a resend.
         """
         if messages:
             entry = ReportsSent(self._state.next_out, now.wall, stream, positions, poss_resend, replayed)
@@ -442,8 +453,10 @@ class Session:
     ) -> bool:
         """Resend one message of the range from `next_resend`, preceded by a gap fill if needed.
 
-        Pass the message as it was first transmitted: `translate` is not applied. Return False if the requesting
-        connection has closed, or if no resend is in progress. Raises ValueError if the message is out of order.
+        Pass the range's `generation`. Pass the message as it was first transmitted: `translate` is not applied.
+
+        Return False if no resend is in progress, or if a disconnect or a sequence reset has abandoned the range. Raises
+        ValueError if the message is out of order.
         """
         if generation != self._state.generation or not self._state.resends.active:
             return False
@@ -486,7 +499,8 @@ class Session:
     def on_output_taken(self, now: Instant) -> None:
         """Note that the peer has read some of our buffered output, and restart its heartbeat timeout.
 
-        Reading shows that the peer is alive. It may not have reached our TestRequest yet, so it cannot have answered.
+        Reading shows that the peer is alive. Our TestRequest may still be in the unread output, so a missing answer
+        does not count against the peer.
         """
         self._state.last_received = now.monotonic
 
@@ -505,5 +519,8 @@ class Session:
             state.gap.progress_at = now.monotonic
 
     def check_clock_above(self, delay_ns: int) -> None:
-        """Check the peer's clock with a TestRequest whenever a message seems delayed by more than `delay_ns`."""
+        """Check the peer's clock with a TestRequest whenever a message seems delayed by more than `delay_ns`.
+
+        If a lower threshold is already set, it stays in force.
+        """
         self._clock.ask_above_ns = min(delay_ns, self._clock.ask_above_ns or delay_ns)

@@ -33,7 +33,10 @@ class Limits:
     """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
     logon_timeout_s: int = 5
-    """Time allowed for a new connection to send its Logon, and again for our reply. A timeout closes the connection."""
+    """Time allowed for each step of the Logon exchange. A timeout closes the connection.
+
+    First, a new connection has this long to send its Logon. The receiver of a Logon then has this long to answer it.
+    """
 
     probe_after_s: int = 5
     """Idle time after which a connection may be probed, to find out whether it is dead.
@@ -45,11 +48,17 @@ class Limits:
     ack_delay_ms: int = 1_000
     """Time from a report to the TestRequest that asks the peer to acknowledge it.
 
-    With 0, the peer is asked only after the longer wait of `SessionSettings.ack_interval_s`.
+    This applies only with `SessionSettings.repeats_unacked`. The wait can be longer, for example after a recent
+    TestRequest or with a long HeartBtInt(108). See AckTracker.
+
+    With 0, the peer is asked only after the wait that `SessionSettings.ack_interval_s` describes.
     """
 
     sending_time_skew_s: int = 120
-    """Maximum offset of SendingTime(52) from the local clock. More causes Reject 373=10 and a Logout."""
+    """Maximum offset of SendingTime(52) from the local clock. More causes Reject 373=10 and a Logout.
+
+    An older SendingTime is accepted if the message was only delayed, and the peer's clock is within this limit.
+    """
 
     heart_bt_int_max_s: int = 300
     """Maximum HeartBtInt(108). A Logon with a higher value is rejected with a Logout."""
@@ -80,7 +89,8 @@ class SessionPolicy(Protocol):
     ) -> ApplicationMessage:
         """Return the event for a valid application message. `ignored` is the session's `ignored_tags`.
 
-        Unless the result is a SlowPathRequest, later messages with the same layout may bypass this method.
+        Later messages with the same layout may take the fast path, which does not call this method. To prevent that,
+        return a SlowPathRequest.
         """
 
 
@@ -132,15 +142,16 @@ class SessionSettings:
     Messages can be that old if they have waited in a backlog.
     """
     repeats_unacked: bool = False
-    """Whether the driver repeats unacknowledged reports after a sequence reset.
+    """Whether the driver sends unacknowledged reports again after a sequence reset.
 
-    The peer is then asked to acknowledge them after `ack_delay_ms`, and before an orderly Logout.
+    If True, the session asks the peer for an acknowledgement `ack_delay_ms` after a report. It also asks before an
+    orderly Logout.
     """
     ack_interval_s: int = 0
     """The maximum seconds from an application message to the TestRequest that asks the peer to acknowledge it.
 
-    The TestRequest is repeated at this interval until it is answered. With 0, the wait is HeartBtInt(108), and the
-    TestRequest is not repeated.
+    The wait is this value or HeartBtInt(108), whichever is shorter. The TestRequest is repeated after the same wait
+    until it is answered. With 0, the wait is HeartBtInt, and the TestRequest is not repeated.
     """
     send_last_processed: bool = False
     """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
@@ -149,7 +160,8 @@ class SessionSettings:
     report_gaps: bool = False
     """Whether to emit the events about gaps: MessageQueued, SeqNumsSkipped, SeqNumTooLow and GarbledResend.
 
-    A garbled resend then consumes its MsgSeqNum, instead of leaving the gap open.
+    This also changes what happens when the peer resends the expected message, but it arrives garbled. If True, the
+    session advances past that MsgSeqNum. If False, the gap stays open.
     """
     header_fields: Fields = field(default_factory=dict)
     """Extra header fields for every outbound message, such as SenderSubID(50).
@@ -162,9 +174,9 @@ class SessionSettings:
     complete_logon: Callable[[Fields], bytes] | None = None
     """An optional hook that adds fields to each outbound Logon, such as a signature.
 
-    The hook receives the Logon's header and session fields exactly as they will be sent, and returns encoded fields.
-    Those are inserted between the header and the body, so they may begin with header fields. An exception propagates to
-    the driver.
+    The hook receives the Logon's header and its session options, such as HeartBtInt(108), exactly as they will be sent.
+    It returns encoded fields. The result is inserted between the header and the body, so it may begin with header
+    fields. An exception from the hook propagates to the driver.
     """
     translate: Callable[[bytes, bytes], Message] | None = None
     """An optional hook that rewrites each outbound (MsgType, body). `drain_sent` still returns the original."""

@@ -68,7 +68,7 @@ TRANSITIONS: dict[SessionPhase, dict[SessionTrigger, SessionPhase]] = {
     },
     SessionPhase.LOGON_SENT: {
         SessionTrigger.LOGON_RECEIVED: SessionPhase.ESTABLISHED,
-        # This Logout rejects our Logon. No session was established, so it needs no reply.
+        # This Logout rejects our Logon. No session was established, so the Logout needs no reply.
         SessionTrigger.LOGOUT_RECEIVED: SessionPhase.CLOSING,
         SessionTrigger.FAILED: SessionPhase.CLOSING,
         SessionTrigger.CONNECTION_LOST: SessionPhase.DISCONNECTED,
@@ -130,8 +130,8 @@ class SequenceState(NamedTuple):
     - `last_application` is the MsgSeqNum of the last application message sent.
     - `old_logons_from` is a threshold that applies after a driver has reset the sequence numbers. A Logon with at least
       this MsgSeqNum is taken to use the old numbers, and is answered with ResetSeqNumFlag(141)=Y. The threshold starts
-      at FIRST_OLD_LOGON, and each such Logon raises it to its own MsgSeqNum. It is 0 if there has been no reset, and
-      once the peer uses the new numbers.
+      at FIRST_OLD_LOGON, and each such Logon raises it to its own MsgSeqNum. It is 0 if there has been no reset. It
+      returns to 0 once the peer uses the new numbers.
     """
 
     sequence_index: int = 0
@@ -184,7 +184,10 @@ class ProtocolState:
         self.last_report = numbers.last_application
         """The MsgSeqNum of the last application message that can be resent. Transient messages do not count."""
         self.old_logons_from = numbers.old_logons_from
-        """After our sequence reset, a Logon with at least this MsgSeqNum is taken to use the old numbers; else 0."""
+        """The lowest MsgSeqNum at which a Logon is taken to use the numbers from before our sequence reset.
+
+        The value 0 means that no reset awaits the peer's confirmation. See SequenceState.
+        """
         early_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
         self.acks = AckTracker(numbers.acked_seq_num, early_delay_ms * MILLISECOND_NS)
         self.resends = Resends()
@@ -212,7 +215,10 @@ class ProtocolState:
 
     @property
     def has_unacked_reports(self) -> bool:
-        """Whether any report is unacknowledged, and so would be sent again after a sequence reset."""
+        """Whether a sequence reset would cause any report to be sent again.
+
+        That is so if `repeats_unacked` is set and a report is unacknowledged.
+        """
         return self._settings.repeats_unacked and self.last_report > self.acks.acked_seq_num
 
     @property
@@ -331,9 +337,10 @@ class ProtocolState:
             self.acks.schedule_early_request(self.heart_bt_int, now.monotonic)
 
     def repeat_ack_request(self, now: Instant) -> None:
-        """Schedule a repeat of the TestRequest just sent, if `ack_interval_s` is set.
+        """Schedule a repeat of the TestRequest just sent, if `ack_interval_s` is set and a message is unacknowledged.
 
-        The first answer may never arrive. If we miss that Heartbeat, the peer gap-fills it instead of resending it.
+        The answer to the first TestRequest may be lost for good. It is a Heartbeat, so if we miss it, the peer
+        gap-fills it instead of resending it.
         """
         if self._settings.ack_interval_s and self.has_unacked_messages:
             self.schedule_ack_request(now)

@@ -48,9 +48,10 @@ class MessageValidator:
         )
 
     def is_fast_path(self, fields: Fields, expected: int, now: Instant) -> bool:
-        """Whether this is a valid application message with the expected MsgSeqNum that needs no special handling.
+        """Return whether a message can take the fast path.
 
-        A false negative is harmless: the slow path produces the same outcome.
+        It must be a valid application message, have the expected MsgSeqNum, and need no special handling. A false
+        negative is harmless: the slow path produces the same outcome.
         """
         msg_type, sending_time = fields[Tag.MSG_TYPE], fields.get(Tag.SENDING_TIME, b"")
         return (
@@ -65,9 +66,13 @@ class MessageValidator:
         )
 
     def has_valid_times(self, sending_time: bytes, timestamp: bytes, now: Instant) -> bool:
-        """Whether SendingTime is close to our clock and the body's timestamp is well formed.
+        """Return whether a message's times are valid for the fast path.
 
-        Only whole seconds are compared, so values within a second of the limit are left to the slow path.
+        `timestamp`, from the body, must be well formed. `sending_time` must be close to our clock, or be old only
+        because the message was delayed.
+
+        Only whole seconds are compared. So the limit here is one second stricter than `sending_time_skew_s`, and the
+        slow path decides the borderline cases.
         """
         sent = whole_seconds(sending_time) * SECOND_NS
         is_accurate = abs(sent - now.wall) <= self._max_skew_ns - SECOND_NS or self._is_only_delayed(sent, now)
@@ -159,7 +164,11 @@ class MessageValidator:
         return None
 
     def validate_sequence_reset(self, fields: Fields, expected: int) -> FieldViolation | None:
-        """Check a SequenceReset-Reset. Its NewSeqNo(36) must be at least the expected MsgSeqNum (FIX 4.4 vol. 2)."""
+        """Check a SequenceReset-Reset.
+
+        The setting `allow_sequence_reset` must permit it, and its NewSeqNo(36) must be at least the expected MsgSeqNum
+        (FIX 4.4 vol. 2).
+        """
         new_seq_no = parse_seq_num(fields, Tag.NEW_SEQ_NO)
         if not self._settings.allow_sequence_reset:
             return FieldViolation(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)
@@ -196,7 +205,10 @@ def validate_resend_request(fields: Fields, last_sent: int) -> FieldViolation | 
 
 
 def validate_poss_dup(msg_type: bytes, fields: Fields) -> FieldViolation | None:
-    """Check OrigSendingTime(122) of a possible duplicate. A gap fill may omit it (FIX 4.4 vol. 2)."""
+    """Check OrigSendingTime(122) of a possible duplicate.
+
+    A SequenceReset is not checked, because a gap fill may omit the tag (FIX 4.4 vol. 2).
+    """
     if fields.get(Tag.POSS_DUP_FLAG) != b"Y" or msg_type == SEQUENCE_RESET:
         return None
     if missing := _find_missing((Tag.ORIG_SENDING_TIME,), fields):

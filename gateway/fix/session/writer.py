@@ -24,7 +24,7 @@ from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import ProtocolState
 
 _REF_MSG_TYPE_BYTES = 8
-"""The maximum length of a MsgType(35) that a Reject repeats in RefMsgType(372)."""
+"""The maximum length of a MsgType(35) that a Reject repeats in RefMsgType(372). A longer one is left out."""
 _ACKNOWLEDGING_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
 """The MsgTypes in which we may send LastMsgSeqNumProcessed(369).
 
@@ -56,7 +56,7 @@ class MessageWriter:
         )
 
     def preview_header(self, msg_type: bytes, now: Instant) -> Fields:
-        """Return the header that the next message will have if it is sent at `now`, without BodyLength(9)."""
+        """Return the header that the next message will have if it is sent at `now`. BodyLength(9) is left out."""
         settings = self._settings
         return {
             Tag.BEGIN_STRING: settings.dictionary.begin_string,
@@ -131,14 +131,17 @@ class MessageWriter:
         return True
 
     def send_reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> MessageRejected:
-        """Send a Reject(3) for an inbound message. If the peer is recovering a gap, the Reject follows the resend."""
+        """Send a Reject(3) for an inbound message.
+
+        If the peer is recovering a gap, the Reject is held back until our resend has filled that gap.
+        """
         code, tag, detail, fields = violation
         assert code is not None, "garbled messages are not answered"
         definitions = self._settings.dictionary.fields
         if not detail and tag in fields and code in _VALUE_REJECTS:
             expected = definitions[tag].describe() if tag in definitions else "a valid value"
             detail = f"tag {tag.decode()} is {printable_value(fields, tag)}; expected {expected}"
-        # Omit SessionRejectReason(373) if the dictionary lacks this value. FIX 4.2 defines only some of them.
+        # Omit SessionRejectReason(373) if the dictionary lacks this value. FIX 4.2 defines only some reasons.
         reasons = definitions.get(Tag.SESSION_REJECT_REASON)
         is_defined = reasons is None or not reasons.values or str(code.reason) in reasons.values
         msg_type, reason = fields.get(Tag.MSG_TYPE, b""), code.format(detail=detail)
@@ -158,7 +161,7 @@ class MessageWriter:
         self.send(BUSINESS_MESSAGE_REJECT, self._encode_routing(fields) + body, now, code.format())
 
     def resend(self, msg_seq_num: int, sending_time: UtcNs, msg_type: bytes, body: bytes, now: Instant) -> None:
-        """Resend a message of the current range, and gap-fill the sequence numbers before it."""
+        """Resend a message of the current range. First gap-fill any sequence numbers that were skipped to reach it."""
         self._write_gap_fill(self._state.resends.advance_past(msg_seq_num), now)
         self.chunks.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))
         self._last_resent = msg_seq_num
@@ -195,7 +198,11 @@ class MessageWriter:
 
 
 def encode_business_reject(msg_seq_num: int, fields: Fields, reason: int) -> bytes:
-    """Encode the fields of a BusinessMessageReject(j), except Text(58). An ID that is too long to quote is omitted."""
+    """Encode the fields of a BusinessMessageReject(j), except Text(58).
+
+    BusinessRejectRefID(379) quotes the rejected message's ID, such as its ClOrdID. It is omitted if that ID is missing
+    or longer than MAX_ECHO_BYTES.
+    """
     msg_type = fields[Tag.MSG_TYPE]
     business_id = fields.get(BUSINESS_ID_TAGS.get(msg_type, b""), b"")
     return encode_fields(

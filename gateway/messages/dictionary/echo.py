@@ -16,7 +16,7 @@ from gateway.messages.dictionary.message_table import HEADER, messages, parts, w
 from gateway.messages.dictionary.wire_format import Dialect
 
 ECHO_BYTES: Final = 512
-"""Maximum size of an order's echoed fields, with their tags. A larger order is rejected as UNSUPPORTED_TERM."""
+"""Maximum size of an order's echoed fields, with their tags. An order with more is rejected as UNSUPPORTED_TERM."""
 
 STANDARD_ECHO_TAGS: Final = (Tag.SECONDARY_CL_ORD_ID, Tag.NO_PARTY_IDS, Tag.SELF_MATCH_PREVENTION_ID)
 """The tags that are echoed for every session."""
@@ -63,7 +63,10 @@ _LAST_QUICKFIXN_TAGS: Final = {
     Version.FIX_4_4: LAST_FIX_4_4_TAG,
     Version.FIX_5_0_SP2: 1_621,
 }
-"""The highest tag in QuickFIX/n's dictionary for each version. Its FIX 5.0 SP2 lacks the later extension packs."""
+"""The highest tag in QuickFIX/n's dictionary for each FIX version.
+
+Its dictionary for FIX 5.0 SP2 lacks the later extension packs.
+"""
 _QUICKFIXN_PARTY_VALUES: Final = {
     version: {
         b"447": frozenset(b"1 2 3 4 5 6 7 8 9 A B C D E F G H I".split()),
@@ -93,8 +96,8 @@ def _list_fields(fields: Fields, tags: Iterable[bytes]) -> Iterator[tuple[bytes,
 def restrict_to_fix_4_4(body: bytes) -> bytes:
     """Remove from a report the echoed standard fields whose tag or value a stock FIX 4.4 dictionary lacks.
 
-    A drop-copy client's engine would reject the whole report for such a field. A member could then hide its fills from
-    another firm's drop copy, by adding the field to its orders.
+    A drop-copy client's engine would reject the whole report for such a field. If the field were kept, a member could
+    add it to its orders to hide its fills from another firm's drop copy.
     """
     return _NOT_IN_FIX_4_4.sub(b"", body)
 
@@ -107,8 +110,8 @@ def is_allowed_in_fix_4_2(tag: bytes) -> bool:
 def is_accepted_by_quickfixn(version: Version, tag: bytes, value: bytes, is_copy: bool) -> bool:
     """Return whether QuickFIX/n accepts an echoed field. One unknown tag or value makes it reject the whole report.
 
-    User-defined tags are echoed to the session that sent them, which can be expected to know them. They are left out of
-    drop copies.
+    `is_copy` means that the report is a drop copy. A user-defined tag counts as accepted by the session that sent it,
+    which can be expected to know the tag. In a drop copy, the only accepted user-defined tag is PATCH_TAG.
     """
     number = int(tag)
     if _FIRST_CUSTOM_TAG <= number <= _LAST_CUSTOM_TAG:

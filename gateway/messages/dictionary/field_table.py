@@ -415,7 +415,10 @@ _TABLE: Final = """
 2964 SelfMatchPreventionInstruction INT
 8013 CancelOnDisconnect BOOLEAN
 """
-"""The field definitions, one per row: tag, name, type and any valid values. Other values get a Reject(3)."""
+"""The field definitions, one per row: tag, name, type and, for an enumerated field, its valid values.
+
+If a row lists values, any other value gets a Reject(3).
+"""
 
 FIELDS: Final = {
     tag.encode(): FieldDefinition(name, type_, tuple(values)) for tag, name, type_, *values in split_rows(_TABLE)

@@ -389,7 +389,8 @@ _TABLE: Final = """
 def _build_groups() -> dict[bytes, GroupDefinition]:
     groups: dict[bytes, GroupDefinition] = {}
     for count, *members in split_rows(_TABLE):
-        # TradeDate(75) is the first tag of a NoDates(580) entry, but clients that filter trades by time omit it.
+        # An entry must start with its group's first tag, except in NoDates(580). That group's first tag is
+        # TradeDate(75), and clients that filter trades by time omit it.
         requires_delimiter = count.encode() != Tag.NO_DATES
         tags = frozenset(expand_ranges(members))
         groups[count.encode()] = GroupDefinition(members[0].encode(), tags, groups, requires_delimiter)
@@ -397,4 +398,4 @@ def _build_groups() -> dict[bytes, GroupDefinition]:
 
 
 GROUPS: Final = _build_groups()
-"""The groups by count tag. A group has the same layout wherever it occurs."""
+"""The groups by count tag. Each of these groups has the same layout in every message that has it."""

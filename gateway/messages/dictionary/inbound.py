@@ -6,7 +6,8 @@ There are two checks:
   only informational, or if its value asks for the default behavior. Any other tag gets a business-level reject
   (decision 31).
 
-The allow-list is checked once for each learned layout (gateway.fix.codec.layouts), and not for each order.
+The parser learns the layouts (tag orders) that a client uses often (gateway.fix.codec.layouts). For such orders, the
+allow-list is checked once per layout, and not once per order.
 """
 
 import re
@@ -130,7 +131,8 @@ _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
 """The MsgTypes that must pass the allow-list.
 
-Cancels and status requests are exempt. They only identify one order, and no standard tag changes their effect.
+Cancels and status requests for a single order are exempt. They do no more than identify that order, and no standard tag
+changes their effect.
 """
 
 _ANNOTATIONS = HEADER_TAGS.union(
@@ -139,7 +141,7 @@ _ANNOTATIONS = HEADER_TAGS.union(
 )
 """Header tags and informational tags.
 
-These are Text, TransactTime, Parties, SecondaryClOrdID, and compliance and regulatory data.
+The informational tags are Text, TransactTime, Parties, SecondaryClOrdID, and compliance and regulatory data.
 """
 _INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
 """The tags that identify an instrument, such as Symbol(55) and SecurityID(48), or that only describe it."""
@@ -165,7 +167,10 @@ ORDER_TAGS: Final = _ANNOTATIONS.union(
     b"12 13 479 497 635 1233 1238 2639 2897 2922".split(),  # commissions and currency code sources
     b"70 77 78 81 203 427 439 440 494 513 589 590 591 1816".split(),  # the client's post-trade booking
 )
-"""Tags that an order or a replace may carry with any value."""
+"""The tags that pass the allow-list in an order or a replace, whatever their value.
+
+The converter may still reject the value of a tag that the venue acts on.
+"""
 
 _INSTRUCTIONS: Final = frozenset(
     expand_ranges(
@@ -189,7 +194,7 @@ _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
     b"854": (b"0", b"1"),  # QtyType: units or contracts, which are equal without a contract multiplier
     b"1091": (b"Y",),
 }
-"""The values with which an unsupported tag is still accepted, because they ask for what the venue does anyway."""
+"""For some unsupported tags, the values that are accepted because they ask for what the venue does anyway."""
 
 VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, Tag.POSS_DUP_FLAG, Tag.POSS_RESEND))
 """The tags whose value, and not just their presence, decides whether an order can use the fast path."""
@@ -209,7 +214,10 @@ def is_user_defined(tag: bytes) -> bool:
 
 
 def validate_extra_tag(begin_string: bytes, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
-    """Check a tag that neither FIX 4.2 nor FIX 4.4 defines for this MsgType. Return any reason for a Reject(3)."""
+    """Check a tag that the venue's dictionary does not list for this MsgType.
+
+    Return the reason for a Reject(3), or None if the tag passes session-level validation.
+    """
     number = int(tag)
     is_extension = number in _USER_DEFINED or (number > LAST_FIX_4_4_TAG and tag in _KNOWN_TAGS)
     if is_extension and msg_type in _CHECKED_TYPES:
@@ -238,8 +246,9 @@ def application_message(
 
     `echoed` is the session's `echo_tags`. `ignored` is the union of its `echo_tags` and `ignored_tags`.
 
-    The result is a SlowPathRequest for a resent order, an order with an unsupported field, and every mass request. A
-    mass request must be checked each time, because the tags that it may have depend on the value of its request type.
+    The result is a SlowPathRequest for an order or replace that is resent or has an unsupported field. It is also one
+    for every mass request. The tags that a mass request may have depend on the value of its request type, so they
+    cannot be checked once per layout.
     """
     if msg_type in _CHECKED_TYPES:
         checked = fields
@@ -275,7 +284,7 @@ def describe_unsupported_field(msg_type: bytes, fields: Fields, echoed: Collecti
 def _allowed_tags(msg_type: bytes, fields: Fields, echoed: Collection[bytes]) -> frozenset[bytes]:
     if msg_type in _ORDERS:
         return ORDER_TAGS.union(echoed) if echoed else ORDER_TAGS
-    # Instrument tags are allowed only in a request for one security. In a request for all orders, the client would
-    # expect them to filter the orders, which the venue does not do.
+    # A mass request may have instrument tags only if it is for one security. If it is for all orders, the client would
+    # expect those tags to act as a filter, and the venue does not filter by them.
     scope = fields[Tag.MASS_CANCEL_REQUEST_TYPE if msg_type == ORDER_MASS_CANCEL_REQUEST else Tag.MASS_STATUS_REQ_TYPE]
     return _MASS_REQUEST_TAGS | _INSTRUMENT if scope == b"1" else _MASS_REQUEST_TAGS

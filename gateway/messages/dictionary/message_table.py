@@ -240,8 +240,11 @@ extended45 8 1057 851 1=N 2=Y
 """
 """The rules that translate a FIX 4.4 message to other versions and dialects. See Derived.
 
-Each line has the version or dialect, MsgType, target tag, source tag and value mapping. For example, `2 8 150:F 39 1=1
-2=2` applies to an ExecutionReport in FIX 4.2. If ExecType(150) is F, it becomes 1 or 2, following OrdStatus(39).
+Each line has the versions, MsgType, target tag, source tag and value mapping. The versions are the digits of the `~`
+suffixes, and may follow a dialect's name. Values after a colon in the target tag are `Derived.only`.
+
+For example, `2 8 150:F 39 1=1 2=2` applies to an ExecutionReport in FIX 4.2 whose ExecType(150) is F. ExecType becomes
+1 if OrdStatus(39) is 1, and 2 if OrdStatus is 2.
 
 FIX 4.2 requires OrderQty(38) in every ExecutionReport. It also requires LastShares(32) and LastPx(31) of 0 in a report
 without an execution, including a bust (FIX 4.2, ExecutionReport and order state matrix D34).
@@ -329,7 +332,10 @@ def _messages(lines: Iterable[str], version: Version, is_admin: bool = False) ->
 
 
 def parts(text: str, version: Version) -> tuple[MessagePart, ...]:
-    """Parse a list of tags. `*` marks a required tag, and parentheses enclose the members of a group."""
+    """Parse a list of tags, and leave out those whose `~` suffix excludes `version`.
+
+    `*` marks a required tag, and parentheses enclose the members of a group.
+    """
     return tuple(
         MessagePart(int(tag), bool(star), parts(inner or "", version))
         for tag, versions, star, inner in _PART.findall(text)

@@ -1,7 +1,8 @@
-"""Translates outbound messages to another FIX version or dialect, using only the message table. Sans-I/O.
+"""Translates outbound messages to another FIX version or dialect, as the message table specifies. Sans-I/O.
 
-Every message is rendered once, as strict FIX 4.4 with microseconds. Translation removes tags that the target does not
-define, maps values, adds derived tags and reorders the members of a group.
+A message is rendered once, as strict FIX 4.4 with microseconds. Translation removes tags that the target does not
+define, maps values, adds derived tags, shortens timestamps and reorders the members of a group. A few message types,
+such as market data updates, are built directly in the peer's version instead (see `_RENDERED_TYPES`).
 """
 
 from collections.abc import Iterable, Mapping
@@ -47,14 +48,17 @@ Other types, such as market data updates, are built directly in the peer's versi
 _REPORTS: Final = (EXECUTION_REPORT, ORDER_CANCEL_REJECT)
 _TIMESTAMP_BYTES: Final = len("YYYYMMDD-HH:MM:SS.") + MICROSECOND_DECIMALS
 _HOP_STAND_INS: Final = {Tag.HOP_COMP_ID: Tag.ON_BEHALF_OF_SUB_ID, Tag.HOP_REF_ID: Tag.ON_BEHALF_OF_LOCATION_ID}
-"""The plain header tags that carry the values of a drop copy's NoHops(627) group for QuickFIX/n.
+"""The ordinary header tags that replace the members of a drop copy's NoHops(627) group for QuickFIX/n.
 
 QuickFIX/n disconnects if it receives a repeating group in the header.
 """
 
 
 class _Values(NamedTuple):
-    """A tag's valid values and the fallback for any other value. An empty fallback omits the tag."""
+    """A tag's valid values in the target version, and the fallback that replaces a value which that version lacks.
+
+    An empty fallback omits the tag.
+    """
 
     known: frozenset[bytes]
     fallback: bytes
@@ -96,7 +100,10 @@ class Translation:
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
 
     def translate(self, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
-        """Translate a message. A message type that the version does not define becomes a News(B)."""
+        """Translate a message. A message type that the version does not define becomes a News(B).
+
+        Only the types in `_RENDERED_TYPES` are translated. Any other message is returned unchanged.
+        """
         if msg_type not in _RENDERED_TYPES:
             return msg_type, body
         tags = self._tags.get(msg_type)
@@ -119,7 +126,11 @@ class Translation:
         return msg_type, b"".join(self._field(tag, value) for tag, value in body_fields if tag in tags) + echo
 
     def _encode_echo(self, body_fields: list[tuple[bytes, bytes]]) -> bytes:
-        """Encode a report's echoed fields. For QuickFIX/n or a FIX 4.2 drop copy, omit any that it would reject."""
+        """Encode a report's echoed fields.
+
+        For QuickFIX/n, omit the fields that it would reject. For other engines, omit fields only in a FIX 4.2 drop
+        copy: the standard tags that are newer than FIX 4.2.
+        """
         echoed = [field for field in body_fields if field[0] not in REPORT_TAGS]
         is_copy = (Tag.COPY_MSG_INDICATOR, b"Y") in body_fields
         if self._is_quickfixn:
@@ -129,7 +140,10 @@ class Translation:
         return encode_fields(*echoed)
 
     def _field(self, tag: bytes, value: bytes) -> bytes:
-        """Encode a field for the target version; empty if the version has no equivalent value."""
+        """Encode a field for the target version.
+
+        The result is empty if the value is empty, or if the version lacks the value and the tag has no fallback.
+        """
         values = self._values.get(tag)
         # Replace a value that this version lacks by the fallback, but only if it is one of the venue's own values. Any
         # other value comes from a sandbox's script, and is sent as the script wrote it.
@@ -160,7 +174,10 @@ def _flatten_tags(members: tuple[MessagePart, ...]) -> frozenset[bytes]:
 
 
 def _derive(rules: Iterable[_Rule], body_fields: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    """Apply the rules to a message's fields. A dict can hold them, because messages with rules never repeat a tag."""
+    """Apply the rules to a message's fields, and return the resulting fields.
+
+    The fields can be passed as a dict, because no message type that has rules repeats a tag.
+    """
     for tag, source, values, only in rules:
         source_value = body_fields.get(source)
         if source_value is None or (only and body_fields.get(tag, b"-") not in only):

@@ -39,9 +39,10 @@ CANONICAL = WireFormat()
 
 
 def select_wire_format(begin_string: str, dialect: str, decimals: int | None) -> WireFormat:
-    """Return the wire format for a Logon's version. If `decimals` is None, use the version's default.
+    """Return the wire format for a Logon's version.
 
-    FIX 4.2 supports at most milliseconds (vol. 1, UTCTimestamp).
+    If `decimals` is None, timestamps have microseconds. In FIX 4.2 they then have milliseconds, the most that this
+    version defines (vol. 1, UTCTimestamp).
     """
     if decimals is None:
         decimals = MILLISECOND_DECIMALS if begin_string == Version.FIX_4_2 else MICROSECOND_DECIMALS

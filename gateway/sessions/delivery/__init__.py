@@ -1,1 +1,1 @@
-"""Delivers reports from user partitions to sessions, live or by replay."""
+"""Delivers reports from user partitions to sessions: live, as backlog or in a resend."""

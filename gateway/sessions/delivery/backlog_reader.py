@@ -1,4 +1,7 @@
-"""Reads past records of user streams for a session's resends and backlog, up to the session's commit level."""
+"""Reads past records of user streams for a session's resends and backlog.
+
+It also holds back the reports whose causes have not reached the session's commit level.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -35,7 +38,11 @@ class PartitionLevel:
         """Restart at the live edge. No records were read, so none are lost."""
 
     def on_records(self, run: ReadRun) -> None:
-        """Ignore the records. The subscription selects no streams, so only the log's own stream bindings arrive."""
+        """Ignore the records.
+
+        The subscription selects no streams. Only the log's own binding records arrive, which name the streams and their
+        owners.
+        """
 
     def on_level(self, end: End) -> None:
         """Record that `level` committers hold the partition up to `end`."""
@@ -94,11 +101,14 @@ class BacklogReader:
     # --- records
 
     async def read(self, stream: str, first: int, count: int, for_replay: bool = False) -> list[bytes]:
-        """Return between 1 and `count` payloads from position `first`. Raises HistoryRemovedError.
+        """Return between 1 and `count` payloads from position `first`.
 
-        Set `for_replay` when serving a client's request for history. A replay alternates with the backlog, which reads
-        other positions of the same streams. The two have separate caches, so that they do not evict each other's
-        records. A replay also does not read ahead, because most of its reads are steps of a binary search.
+        Raises HistoryRemovedError if the record at `first` was removed or lost.
+
+        Set `for_replay` when serving a client's request for history. Such reads alternate with those of the backlog,
+        which are at other positions of the same streams. The two kinds have separate caches, so that they do not evict
+        each other's records. With `for_replay` there is also no reading ahead, because most such reads are steps of a
+        binary search.
         """
         if not self._is_cached(stream, first, for_replay):
             max_records = count if for_replay else None
@@ -133,8 +143,9 @@ class BacklogReader:
     async def _read_range(self, stream: str, first: int, max_records: int | None) -> list[bytes]:
         """Read records from position `first`, and retry until some are available.
 
-        They are unavailable while the sequencer is down, and until a new epoch has restored them. Giving up is not an
-        option, because a resend must never replace a report with a gap fill (architecture, sessions).
+        Records are unavailable while the sequencer is down. If a crash has lost them, they stay unavailable until they
+        are republished. The read must not give up, because a resend must never replace a report with a gap fill
+        (architecture, sessions).
         """
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         assert dispatcher is not None, "the session has been served from this stream"
@@ -162,8 +173,8 @@ class BacklogReader:
 
         The time of a removed record is unknown, so the result can be the position of a removed record.
         """
-        # Check the first record before searching. Usually even that record is not older than `since`, and one read is
-        # enough.
+        # Check the first record before searching. Usually the whole stream is from `since` or later, and this one read
+        # is enough.
         with suppress(HistoryRemovedError):
             if stream.end and await self._read_time(stream, 0, batch_size) >= since:
                 return 0

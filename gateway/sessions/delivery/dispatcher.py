@@ -1,9 +1,9 @@
 """Delivers reports from a user partition to live FIX sessions.
 
 A report is sent as soon as its record is sequenced in the user partition, before it is durable there. This is safe
-because the record is derived from durable input. If a crash loses it, it is published again at the same stream
-position, and the dispatcher skips it (architecture, rule 3). Its partition position may change, so sent reports are
-identified only by stream and stream position.
+because the record is derived from durable input. If a crash loses the record, it is published again at the same stream
+position, and the dispatcher skips that copy (architecture, rule 3). The copy may have another partition position, so
+sent reports are identified only by stream and stream position.
 
 Sessions with a backlog are served by gateway.sessions.delivery.report_delivery.
 """
@@ -136,7 +136,7 @@ class Recipient(Protocol):
     session: SessionContext
 
     def is_requeued(self, stream: str, position: int) -> bool:
-        """Return whether the record at a position was delivered before a sequence reset."""
+        """Return whether the record at a position is requeued: it was delivered before, and is being sent again."""
 
     def send_reports(self, stream: ReportStream, batch: ReportBatch, now: Instant) -> None:
         """Send reports under new sequence numbers."""
@@ -179,7 +179,7 @@ class ReportDispatcher:
         self.ready = asyncio.Event()
         self.client = client
         self.last_ticks: dict[str, UtcNs] = {}
-        """By symbol partition: the time of the last feed heartbeat received."""
+        """By symbol partition: the sequencing time of the clock tick in the latest feed heartbeat."""
         self._intake = intake
         self._now: Instant | None = None
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
@@ -409,8 +409,8 @@ def _is_bulk(payloads: Sequence[bytes]) -> bool:
 def _charge_for_throttled(stream: ReportStream, records: Records) -> None:
     """Charge the sessions' allowances for their THROTTLED rejects.
 
-    This happens when a reject reaches the gateway, not when it is sent. Otherwise a client could put off the charge by
-    not reading.
+    This happens when a reject reaches the gateway, not when it is sent to the client. Otherwise a client could put off
+    the charge by not reading.
     """
     for record in records:
         if type(record) is not OrderRejected and type(record) is not ReplaceRejected:
@@ -436,9 +436,11 @@ def _forward_connection_states(stream: ReportStream, payloads: Sequence[bytes]) 
 def recipients(record: UserStreamPayload) -> tuple[tuple[str, int | None], ...]:
     """Return the sessions that receive a record, each as (session, sequence index).
 
-    The sequence index is that of the session's request which the record answers, or None if the record is unsolicited.
-    Reports go to the session that entered the order, and responses go to the requester. Only a Report has recipients. A
-    request has exactly one response record in each symbol partition that received it.
+    If the record answers a request of that session, the sequence index is the request's. If the record is unsolicited,
+    the sequence index is None.
+
+    Reports go to the session that entered the order, and responses go to the requester. A record that is not a Report
+    has no recipients. A request has exactly one response record in each symbol partition that received it.
     """
     if type(record) is Fill:
         return ((record.session, None),)
@@ -447,8 +449,8 @@ def recipients(record: UserStreamPayload) -> tuple[tuple[str, int | None], ...]:
     if type(record) is OrderCanceled or type(record) is OrderReplaced:
         if record.requester is None:
             return () if record.reason is _TAKEN_OVER else ((record.session, None),)
-        # An order canceled by a mass cancel counts as unsolicited. The response to that request is a separate record,
-        # which follows the cancels.
+        # The report of an order that a mass cancel has canceled counts as unsolicited. The response to the mass cancel
+        # is a separate record, which follows these reports.
         is_mass_cancel = type(record) is OrderCanceled and record.reason is _MASS_CANCEL
         requester = (record.requester.session, None if is_mass_cancel else record.requester.sequence_index)
         return (requester,) if record.requester.session == record.session else (requester, (record.session, None))
@@ -472,9 +474,10 @@ def _find_request(record: UserStreamPayload) -> RequestKey | None:
 def render_reports(
     stream: ReportStream, records: Records, first: int, sessions: Mapping[str, Recipient], reports: list[Message | None]
 ) -> Collection[tuple[str, ReportBatch | ControlRecord]]:
-    """Render a stream's records, starting at position `first`, for `sessions`, and count their rejects.
+    """Render `records` for `sessions`, and count each session's rejects.
 
-    Return (session name, output) pairs in sending order. A reject is counted once, even if it is sent again.
+    `first` is the stream position of the first record. Return (session name, output) pairs in sending order. A reject
+    is counted once, even if it is sent again.
 
     `reports` is an output list with one slot per record. This function stores there the report that it rendered for the
     session that entered the order, so that drop copies can reuse it. The slot stays empty if the report has routing
@@ -491,7 +494,8 @@ def render_reports(
             if recipient is not None:
                 is_response = request_sequence_index is not None and not recipient.is_requeued(stream.name, position)
             elif (name := find_recipient(name)) in sessions:
-                # The operator entered this order as a close-out. The session gets its reports as unsolicited ones.
+                # The operator entered this order as a close-out. The member's session gets the order's reports as
+                # unsolicited ones.
                 recipient, is_response = sessions[name], False
             else:
                 continue

@@ -180,7 +180,7 @@ class MassRequests:
         return self._at_logon is not None and self._at_logon.requested_at is not None
 
     def has_listed(self, symbol_partition: str) -> bool:
-        """Return whether a partition has finished its part of the order list for the Logon."""
+        """Return whether a partition has reported all its live orders for the list that follows the Logon."""
         return self._at_logon is not None and symbol_partition in self._at_logon.responses
 
     def on_record(self, symbol_partition: str, response: _Response, now: MonotonicNs) -> Message | None:
@@ -227,7 +227,7 @@ class MassRequests:
                 request.requested_at = now
 
     def overdue(self, now: MonotonicNs) -> list[Message]:
-        """Return one partial response for each request that has timed out. The final response still follows."""
+        """Return a partial response for each request that has newly timed out. The final response still follows."""
         messages = []
         for request in self._unanswered():
             if request.requested_at is not None and now - request.requested_at >= self._timeout_ns:
@@ -257,7 +257,7 @@ class MassRequests:
         return encode(kept) if kept else b""
 
     def restore(self, state: bytes, now: MonotonicNs) -> None:
-        """Restore the output of `state`. The `mass_timeout_s` timeouts restart at `now`."""
+        """Restore the open requests that the method `state` encoded. Their timeouts restart at `now`."""
         if not state:
             return
         for saved in _decode_state(state):

@@ -1,7 +1,7 @@
 """Delivers one session's reports from the user streams, live or as backlog (architecture, sessions: delivery).
 
-No report may be lost or repeated unmarked, whenever the gateway fails. Three rules ensure this, and only this module
-applies them:
+The gateway may fail at any moment. Even so, no report may be lost, and a repeated report must be marked as a possible
+duplicate. Three rules ensure this, and only this module applies them:
 
 1. The read cursor gives each stream's first unsent position. A backlog is only that position, so it uses no memory.
 2. Messages are journalled before the cursor passes their records, because any state record may save the cursor.
@@ -43,7 +43,10 @@ class ReportRenderer(Protocol):
         """Return whether a stream's backlog must wait for the other streams."""
 
     def awaits_responses(self) -> bool:
-        """Return whether the session must stay in backlog mode, because it awaits responses such as an order list."""
+        """Return whether the session must stay in backlog mode, because it awaits responses from symbol partitions.
+
+        An example is the list of the session's live orders that follows a Logon.
+        """
 
     def subscribe(self, delivery: "ReportDelivery", dispatcher: ReportDispatcher, participant: str) -> None:
         """Add the session to a participant's live readers."""
@@ -60,9 +63,10 @@ class ReportRenderer(Protocol):
         """Render a record as it was first sent, without PossResend(97)."""
 
     async def send_requested(self, delivery: "ReportDelivery", is_idle: bool) -> bool:
-        """Do the next step of any work besides the backlog, such as a replay. Return whether there was such work.
+        """Do the next step of any work besides the backlog. Return whether there was such work.
 
-        This is called after each batch of the backlog. It is also called, with `is_idle`, when no backlog can be sent.
+        An example of such work is a replay that a drop-copy client has requested. This method is called after each
+        batch of the backlog. It is also called, with `is_idle` set, when no backlog can be sent.
         """
 
 
@@ -85,8 +89,8 @@ class StreamProgress(Protocol):
 class ReportDelivery:
     """The ReportSource of an order-entry or drop-copy session.
 
-    A session that requires a higher commit level never goes live. Each report then waits only for its own symbol
-    partition.
+    A session that requires a commit level above the venue's `settle_level` never goes live. It gets all reports as
+    backlog. Each report waits only until its cause has reached that level in its own symbol partition.
     """
 
     def __init__(
@@ -109,7 +113,7 @@ class ReportDelivery:
         self._subscriptions: list[tuple[ReportDispatcher, str]] = []
         """The dispatcher and participant of each live subscription."""
         self._unsaved_ends: dict[str, int] = {}
-        """By user stream: the position to which the cursor moves when the next state record is written."""
+        """By user stream: the position to which the cursor moves when `save_state` next has a state record written."""
 
     # --- the session's progress
 
@@ -131,7 +135,7 @@ class ReportDelivery:
         )
 
     def is_requeued(self, stream: str, position: int) -> bool:
-        """Return whether the record at a position was delivered before a sequence reset."""
+        """Return whether the record at a position is requeued: it was delivered before, and is being sent again."""
         return position < self._state.poss_resend_below_position.get(stream, 0)
 
     def is_current(self) -> bool:
@@ -227,9 +231,10 @@ class ReportDelivery:
             state.poss_resend_below_position.pop(stream.name, None)
 
     def send_summary(self, stream: ReportStream, cause: int, message: Message, now: Instant) -> None:
-        """Send a message that was built from several records, the last of which is in `stream` and has `cause`.
+        """Send a message that was built from several records.
 
-        Follow it with `save_state`, or the next owner would build the message again.
+        `stream` and `cause` are those of the last of these records. Call `save_state` afterwards, or the next owner
+        would build the message again.
         """
         msg_type, body = message
         if cause < self._state.poss_resend_below_cause.get(stream.symbol_partition_name, 0):
@@ -241,7 +246,10 @@ class ReportDelivery:
         self._unsaved_ends[stream] = position + 1
 
     def save_state(self, update: Callable[[], None] | None = None) -> None:
-        """Journal the cursor and the application's state, after the messages so far. `update` is called just before."""
+        """Have the next flush journal the cursor and the application's state, after the messages sent so far.
+
+        `update` is called just before that state record is written.
+        """
         self._store.request_state(partial(self._prepare_state, update))
 
     def _prepare_state(self, update: Callable[[], None] | None) -> None:
@@ -274,7 +282,7 @@ class ReportDelivery:
         return not self._renderer.is_held(stream) and self._is_behind(stream) and self._reader.is_committed(stream)
 
     async def _send_batch(self, stream: ReportStream) -> None:
-        """Send the next records of a stream's backlog. Raises HistoryRemovedError."""
+        """Send the next records of a stream's backlog. Raises HistoryRemovedError if they were removed or lost."""
         if self._progress is not None:
             await self._start_stream(stream, self._progress)
         first, unsent = self._next_position(stream.name), self._cursor.end(stream.name)

@@ -15,8 +15,8 @@ from gateway.messages.value_texts import join_symbols
 _REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
 
-The gateway itself may have been suspended during the stall. Its sockets then hold old orders, and this delay lets it
-read and reject them before the gate opens.
+The gateway's own process may have been paused during the stall. Its sockets then hold old orders, and this delay lets
+it read and reject them before the gate opens.
 
 The heartbeat may have waited in a socket too, so it does not prove a recovery. After the delay, the gate therefore
 reopens only if another heartbeat arrives, or if the last tick is recent by the wall clock.
@@ -57,7 +57,7 @@ class StallDetector:
         """Record a heartbeat, given the sequencing times of its clock tick and of its user-partition record."""
         settings = self._partitions.get(partition)
         lag = max(0, delivery_time - tick_time)
-        # Ignore a heartbeat that is later than the timeout. The partition is still working through a backlog, so new
+        # Ignore a heartbeat whose lag exceeds the timeout. The partition is still working through a backlog, so new
         # orders would be late too.
         if settings is None or settings.stall_timeout_ms is None or lag > settings.stall_timeout_ms * MILLISECOND_NS:
             return
@@ -74,7 +74,10 @@ class StallDetector:
             self.on_heartbeat(partition, tick_time, wall_time, now)
 
     def reopen_recovered(self, wall_time: UtcNs, now: MonotonicNs) -> None:
-        """Reopen the gate of each recovering partition whose last tick is recent, without waiting for its next one."""
+        """Reopen the gate of each recovering partition whose last tick is recent, without waiting for another tick.
+
+        The partition must have been recovering for at least _REOPEN_DELAY_NS.
+        """
         for partition in list(self._recovering_since):
             if self._is_recent(partition, self._tick_times[partition], wall_time):
                 self._reopen_after_delay(partition, now)
@@ -119,7 +122,7 @@ class StallDetector:
         )
 
     def is_initialized(self, now: MonotonicNs) -> bool:
-        """Return whether every monitored partition has either delivered a recent heartbeat or timed out."""
+        """Return whether each partition with a stall timeout has either delivered a timely heartbeat or timed out."""
         stalled = self.stalled_partitions(now)
         return all(
             settings.stall_timeout_ms is None or partition in stalled or partition in self._tick_times
@@ -130,13 +133,14 @@ class StallDetector:
         """Return the event time for an order received now.
 
         This is the wall time, but never earlier than the partition's last tick. If the wall clock is set back, venue
-        time stays ahead of it. Every order would then look old, and the matcher would reject it as late.
+        time stays ahead of it. With the plain wall time, every order would then look old, and the matcher would reject
+        it as late.
         """
         tick_time = self._tick_times.get(partition, 0)
         return wall_time if wall_time > tick_time else tick_time
 
     def build_news(self, partition: str, is_stalled: bool) -> Message:
-        """Build the News(B) that announces a stall of a partition, or its end."""
+        """Build the News(B) that announces the start or the end of a partition's stall."""
         symbols = list(self._partitions[partition].instruments)
         listed = join_symbols(symbols[:_SYMBOLS_LISTED])
         if len(symbols) > _SYMBOLS_LISTED:

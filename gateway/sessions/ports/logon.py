@@ -54,12 +54,13 @@ class LogonPolicy(NamedTuple):
     """
     is_in_safe_mode: Callable[[], bool]
     find_other_port: Callable[[str], str | None]
-    """Returns a description of the port to which a SenderCompID belongs, if that is another port, or else None."""
+    """Returns a description of the other port to which a SenderCompID belongs, or None if no other port has it."""
 
     def is_demo_logon(self, logon: LogonReceived) -> bool:
         """Return whether an authenticated Logon is for a demo.
 
-        That is so if the venue uses play money, and the Logon uses the demo password and does not set a new one.
+        Three conditions must hold: the venue uses play money, the Logon uses the demo password, and it has no
+        NewPassword(925). A Logon without Password(554) counts as using the demo password.
         """
         is_published = self.demo_password is not None and logon.password in (None, self.demo_password)
         return self.has_play_money and is_published and Tag.NEW_PASSWORD not in logon.fields
@@ -97,7 +98,7 @@ class LogonHandler:
         self._logon: LogonReceived | None = None
         """The Logon without its credentials, for the log."""
         self._paused_since: MonotonicNs | None = None
-        """When input was paused because further messages followed the Logon during its check, or None."""
+        """When input was paused, or None. Input is paused if more messages arrive while the Logon is checked."""
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
@@ -204,7 +205,10 @@ class LogonHandler:
             await self._accept(session, logon)
 
     async def _find_credentials_fault(self, session: SessionContext, logon: LogonReceived) -> str | None:
-        """Return what is wrong with the credentials, if anything. The logon timeout pauses during hashing."""
+        """Return what is wrong with the credentials, or None.
+
+        The logon timer is stopped while the password is hashed, and starts afresh afterwards.
+        """
         self._restart_timer()
         password = self._policy.demo_password if logon.password is None else logon.password
         while True:
@@ -223,7 +227,10 @@ class LogonHandler:
                 return fault
 
     def _validate(self, session: SessionContext, logon: LogonReceived) -> Reason | None:
-        """Apply the application's rules and check NewPassword(925). Return the reject reason, if any."""
+        """Return the reason to reject an authenticated Logon, or None.
+
+        The session must be enabled, the application must accept the Logon, and any NewPassword(925) must be allowed.
+        """
         if session.disabled:
             return GatewayRejectReason.SESSION_DISABLED.format()
         reason = self._registry.application.validate_logon(session, instant())
@@ -261,7 +268,7 @@ class LogonHandler:
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
-        # Give the next step a full timeout. On a busy venue every step is slow, and their sum could exceed it.
+        # Give each step a full timeout. On a busy venue every step is slow, so together they could exceed one timeout.
         self._restart_timer()
         owned.watch_ownership(self._on_ownership_lost)
         reason = _validate_version(session.entry, owned.journal.state, logon)
@@ -286,7 +293,8 @@ class LogonHandler:
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)
         owned.start(logon.msg_seq_num, events, instant())
-        # This News goes out ahead of the backlog. `start` has created the backlog's task, but it has not run yet.
+        # Any News about lost data goes out ahead of the backlog. `start` has created the task that sends the backlog,
+        # but that task has not run yet.
         self._registry.announce_losses(owned, instant())
         connection.resume_processing(PauseReason.CREDENTIALS)
 
@@ -354,10 +362,10 @@ class LogonHandler:
             session.owned.probe()
 
     async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reason: Reason) -> None:
-        """Reject a Logon with a Logout, for which the session is acquired briefly.
+        """Reject a Logon by sending a Logout. The session is acquired just long enough to send it.
 
-        The session is not reserved for this connection, so the real client can still log on. If a client is already
-        connected, nothing is sent.
+        The session is not reserved for this connection, so the real client can still log on. Nothing is sent if a
+        client is already connected, or if another gateway owns the session.
         """
         async with session.logon_lock:
             if session.connection is None:

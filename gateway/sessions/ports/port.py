@@ -21,7 +21,7 @@ _LOGOUT_S = 2.0
 
 
 class FixPort:
-    """One FIX port of a gateway. Each has its own connection limits and password threads.
+    """One FIX port of a gateway, with its own connection limits and its own threads for hashing passwords.
 
     The sessions of member tokens connect through `hop` instead of `acceptor`.
     """
@@ -47,7 +47,7 @@ class FixPort:
         self.hop = HopAcceptor(limits, rejected, partial(create_handler, HopLogonHandler), message_log)
 
     async def stop(self) -> None:
-        """Stop listening, log out all clients and wait for their requests to become durable."""
+        """Stop listening, log out all clients and wait, for a limited time, until their requests are durable."""
         self.acceptor.stop_listening()
         self.hop.stop_listening()
         for session in self.registry.sessions.values():

@@ -83,7 +83,7 @@ class SessionRegistry:
         self._rejections: Counter[str] = Counter()
         """Reject counts by code, for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
-        """By name: the session that was last removed from the config. Its journal may not have been released yet."""
+        """The sessions that were removed from the config, by name. Their journals may not have been released yet."""
 
     async def acquire(
         self,
@@ -93,10 +93,13 @@ class SessionRegistry:
         is_wanted: bool = True,
         preempts: bool = False,
     ) -> OwnedSession:
-        """Acquire a session for a client's FIX version. Raises ClaimRejectedError if another gateway owns it.
+        """Acquire a session. `begin_string` is the FIX version of the client's Logon.
 
-        Pass `is_wanted=False` when only rejecting a Logon, so that the current owner does not probe its client.
-        With `preempts`, the session is taken from any other gateway.
+        Raises ClaimRejectedError if another gateway owns the session. With `preempts`, the session is instead taken
+        from that gateway.
+
+        Normally a claim makes the owning gateway probe its client, to see whether that client is still alive. Pass
+        `is_wanted=False` to avoid this, if the session is needed only to reject a Logon.
         """
         await self._prepare(session)
         removed = self._removed.get(session.name)
@@ -125,7 +128,7 @@ class SessionRegistry:
             await asyncio.shield(session.releasing)
 
     def attach(self, session: SessionContext, connection: FixConnection) -> None:
-        """Reserve a session for an authenticated connection, and release it when that connection closes."""
+        """Reserve a session for an authenticated connection. The session is released when the connection closes."""
 
         def detach() -> None:
             session.connection = None
@@ -133,9 +136,9 @@ class SessionRegistry:
             if session.pending is not None:
                 session.update(*session.pending)
 
-        # Cancel the journal lookups that are still running for News that the previous connection rejected. These
-        # lookups share a CPU budget with all resends. If they kept running, a client could take more of that budget by
-        # reconnecting.
+        # The client may have rejected News(B) messages on its previous connection. Cancel any journal lookups that are
+        # still classifying them. These lookups share a CPU budget with all resends. If they kept running, a client
+        # could take more of that budget by reconnecting.
         if session.classifying is not None:
             session.classifying.cancel()
             session.classifying = None
@@ -153,7 +156,8 @@ class SessionRegistry:
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)
-        # Move the session's counts to the port's total, so that `rejections` need not add up those of idle sessions.
+        # Move the session's reject counts to the port's total. The method `rejections` can then skip this session while
+        # it is idle.
         self._rejections.update(session.rejections)
         session.rejections.clear()
         releasing = self._acquirer.release(owned, self._resets_of(session.entry))
@@ -173,7 +177,7 @@ class SessionRegistry:
         Two more cases are postponed, for at most RESET_WAIT_S:
 
         - The session has queued input, which the client could not resend after the reset.
-        - A resend to the client is in progress, and the client could not acknowledge it before the reset.
+        - A resend to the client is in progress. An immediate reset would leave the client no time to acknowledge it.
         """
         now = instant().monotonic
         for session in self.sessions.values():
@@ -213,7 +217,7 @@ class SessionRegistry:
             owned.send_notice(data_lost_news(losses), partial(state.mark_resets_applied, notice), now)
 
     def remove_session(self, name: str) -> None:
-        """Remove a session and log out its client. Messages received until then are still processed."""
+        """Remove a session and log out its client. The client's messages are still processed until it disconnects."""
         session = self._removed[name] = self.sessions.pop(name)
         self._rejections.update(session.rejections)
         session.rejections.clear()

@@ -1,7 +1,8 @@
 """Blocks and runs: the units of transfer and storage (architecture, streams).
 
-A block is a little-endian header followed by a MessagePack array of runs, and has the same bytes in the log and on
-every reader's socket. One call encodes or decodes all runs of a block, however many streams they have.
+A block is a little-endian header followed by a MessagePack array of runs. It has the same bytes in the log and on a
+reader's socket, unless `filter_block` has removed the streams that the reader does not want. One call encodes or
+decodes all runs of a block, however many streams they have.
 """
 
 import struct
@@ -77,7 +78,7 @@ class BlockHeader(msgspec.Struct, frozen=True, gc=False):
 class Run(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
     """Consecutive records of one stream. `offset`, set by the appender, is the first record's index in the block.
 
-    Runs share their lists of payloads, so a list must never be changed.
+    Several runs may share one `payloads` list, so the list must never be changed.
     """
 
     stream: Annotated[int, _NUMBER]
@@ -106,7 +107,7 @@ class MalformedRunError(ValueError):
 
 
 def parse_runs(data: bytes, start: int = 0) -> list[Run]:
-    """Return the runs in `data[start:]`. Raises MalformedRunError unless they cover it exactly."""
+    """Return the runs in `data[start:]`. Raises MalformedRunError if those bytes are not exactly one array of runs."""
     try:
         return _decode_runs(memoryview(data)[start:])
     except msgspec.DecodeError as error:
@@ -223,10 +224,13 @@ class BlockReader:
         self._register_stream(BINDING_NUMBER, BINDING_STREAM)
 
     def on_subscribed(self, epoch: Epoch, start: Position, streams: Sequence[tuple[int, str, StreamEnd]]) -> None:
-        """Apply the subscription reply: read from `start` in `epoch`. `streams` are the streams that exist so far.
+        """Apply the subscription reply: read from `start` in `epoch`.
 
-        `self.epoch` stays at `epoch` even while the reader receives blocks of earlier epochs. It serves to detect lost
-        records after a restart, and blocks that have survived into `epoch` can be lost only when `epoch` ends.
+        `streams` lists the subscribed streams that exist so far.
+
+        `self.epoch` stays at `epoch` even while the reader receives blocks of earlier epochs. After a restart, the
+        sequencer uses it to decide whether the reader has seen records that were lost. The older blocks have survived
+        into `epoch`, so they can be lost only when `epoch` ends.
         """
         self.epoch = epoch
         self.end, self.has_position = End(start), True

@@ -47,7 +47,10 @@ class Progress(Body):
 
 
 class Appended(Body):
-    """APPENDED: (stream, end) of streams that were claimed with `acknowledged`."""
+    """APPENDED: (stream, end) of streams with newly written records.
+
+    It is sent only for streams that the client has claimed with the flag `acknowledged`.
+    """
 
     partition: int
     streams: list[tuple[int, StreamEnd]]

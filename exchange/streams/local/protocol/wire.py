@@ -1,6 +1,7 @@
 """Frames on internal sockets: a length, a type, a body (architecture, streams).
 
-Control frames carry one msgpack array; PUBLISH, BLOCK, RECORDS, LOG and BLOCKS carry runs and blocks as they are.
+The body of a control frame is one msgpack array. The other frames carry data that is already encoded: PUBLISH carries
+runs, and BLOCK, RECORDS, LOG and BLOCKS carry blocks.
 """
 
 import hashlib
@@ -27,7 +28,10 @@ RECORDS_BODY = struct.Struct("<IB")
 _encode_reply = msgspec.msgpack.Encoder().encode
 
 LOG_BATCH_BYTES = 512 * 1024
-"""The bytes of log sent to or from a committer in one frame. The frame's last block may exceed this."""
+"""The target size of a frame of blocks that is sent to or from a committer.
+
+Blocks are never split, so the last block may take the frame beyond this size.
+"""
 
 
 HISTORY_REMOVED = "history_removed"
@@ -39,9 +43,9 @@ HISTORY_DAMAGED = "history_damaged"
 
 
 class FrameType(IntEnum):
-    """Types below 64 are requests; the others are replies and notifications.
+    """The type of a frame. Types below 64 are requests, and the others are replies and notifications.
 
-    Types 32 to 63 go from a sequencer to its extra committers, which reply with types from 96. The rest are used
+    Types 32 to 63 go from a sequencer to its extra committers, which reply with types 96 and above. The rest are used
     between clients and the sequencer.
     """
 
@@ -93,7 +97,10 @@ class PassedRuns(msgspec.Struct, frozen=True, gc=False):
 
 
 class PassedBlock(msgspec.Struct, frozen=True, gc=False):
-    """A BLOCK frame that is passed in memory. The positions from `since` to the block were skipped for this reader."""
+    """A BLOCK frame that is passed in memory.
+
+    The sequencer has skipped the positions from `since` up to the block's first position for this reader.
+    """
 
     kind: ClassVar[int] = int(FrameType.BLOCK)
     subscription: int
@@ -130,12 +137,18 @@ def publish_frame(partition: int, epoch: int, runs: bytes) -> bytes:
 
 
 def block_frame(subscription: int, since: int, block: bytes) -> bytes:
-    """Encode a BLOCK frame. The positions from `since` to the block were skipped for this reader."""
+    """Encode a BLOCK frame.
+
+    The sequencer has skipped the positions from `since` up to the block's first position for this reader.
+    """
     return _BLOCK.pack(13 + len(block), FrameType.BLOCK, subscription, since) + block
 
 
 def records_frame(request: int, last: bool, blocks: bytes) -> bytes:
-    """Encode the reply to a READ: filtered blocks, with `last` set if they reach the stream's current end."""
+    """Encode the reply to a READ. `blocks` hold only the requested stream's records.
+
+    `last` is True if they reach the stream's current end.
+    """
     return _RECORDS.pack(6 + len(blocks), FrameType.RECORDS, request, last) + blocks
 
 
@@ -179,7 +192,10 @@ class FrameSplitter:
         self._need = FRAME_HEADER_SIZE
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
-        """Return (type, body) for each frame completed by `data`. Raises ProtocolError for a frame over the limit."""
+        """Return (type, body) for each frame completed by `data`.
+
+        Raises ProtocolError if a frame's length is 0 or over the limit.
+        """
         buffer = data
         if self._parts:
             self._parts.append(data)

@@ -35,7 +35,7 @@ log = logger()
 
 
 def report_copy(event: str, committer: str, copied_bytes: int, total_bytes: int) -> None:
-    """Log the progress of copying the log to or from a committer, while start-up waits for the copy."""
+    """Report the progress of copying the log to or from a committer, while start-up waits for the copy."""
     percent = 100 * copied_bytes // total_bytes
     log.info(event, committer=committer, percent=percent, copied_bytes=copied_bytes, total_bytes=total_bytes)
 
@@ -45,7 +45,7 @@ class LogSource(Protocol):
 
     @property
     def log_state(self) -> LogState:
-        """The sequencer starts and the end offset of the sequencer's log."""
+        """A summary of the sequencer's log: its end offset, and the sequencer starts that it contains."""
 
     def blocks_from(self, offset: int, size: int) -> list[bytes]:
         """Return about `size` bytes of whole blocks, starting at a log offset."""
@@ -55,9 +55,9 @@ class LogSource(Protocol):
 
 
 class CommitterLink(asyncio.Protocol):
-    """A connection to one committer that reconnects automatically between `start` and `close`.
+    """A connection to one committer. Between `start` and `close`, it reconnects automatically.
 
-    `log_state` describes the committer's log when it connected, and is None while disconnected.
+    `log_state` describes the committer's log at the time of connecting, and is None while disconnected.
 
     `end` is the log offset up to which the committer has synced. `ends` has the position up to which it has synced each
     partition, by partition number. Both keep their values after a disconnect, because the data is still on the

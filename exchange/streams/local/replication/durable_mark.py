@@ -35,7 +35,10 @@ class DurableMark(NamedTuple):
     end: int = 0
 
     def is_reached_by(self, replica: LogState) -> bool:
-        """Return whether a replica of the log has everything that was durable when the mark file was written."""
+        """Return whether a replica of the log has everything that was durable when the mark file was written.
+
+        If the mark is empty or torn, the replica only needs to contain a sequencer start.
+        """
         if self.start is None:
             return bool(replica.starts)
         return self.start in replica.starts and replica.end >= self.end

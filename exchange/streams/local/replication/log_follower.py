@@ -36,7 +36,10 @@ log = logger()
 
 
 class LogFollower:
-    """Owns a log directory and follows the sequencer that connected last. `failed` completes on a disk error."""
+    """Owns a log directory, and replicates into it the log of the sequencer that connected last.
+
+    The future `failed` completes with an exception on a disk error.
+    """
 
     def __init__(self, data_dir: Path, limits: StreamLimits, disk: Disk = DISK, venue_id: str = "") -> None:
         self.limits = limits
@@ -132,7 +135,7 @@ class LogFollower:
         return self._disk.free_bytes(self.log.directory)
 
     def close(self) -> None:
-        """Write and sync the received blocks, then unlock the directory."""
+        """Disconnect. Unless the disk has failed, write and sync the received blocks and unlock the directory."""
         if self._leader is not None:
             self._leader.close()
         if not self.failed.done():

@@ -58,7 +58,7 @@ from exchange.telemetry.log import logger
 CHECK_COMMITTER = "check its disk and its errors"
 _ACCEPTED_LOSS = "loss-accepted.json"
 _OWN = ""
-"""The name that stands for the sequencer's own log, where logs are listed by committer name."""
+"""The key of the sequencer's own log in a mapping from committer names to logs."""
 log = logger()
 
 
@@ -70,12 +70,12 @@ class ExpectedLog:
     mark: DurableMark | None = None
     """The durable mark, or None if there is no sign that the sequencer has ever run."""
     may_be_new: bool = True
-    """Whether a sequencer that has not run may begin an empty log."""
+    """Whether the sequencer may create a new, empty log if it has never run before."""
     is_main: bool = True
-    """Whether the log has the command partition. Only this log is used to derive an ID for a venue that has none."""
+    """Whether the log has the command partition. If the venue has no ID, one is derived only from that log."""
 
     def explain_other_venue(self, name: str, replica: LogState) -> str:
-        """Return why a replica of the log cannot be this venue's, with the remedy, or ""."""
+        """Return a message with a remedy if a replica of the log belongs to another venue, and "" otherwise."""
         if not replica.starts:
             return ""
         derived = derive_venue_id(replica.starts[0].time) if self.is_main else ""
@@ -99,7 +99,7 @@ class ExpectedLog:
 
 
 class LogLostError(LogError):
-    """The log is missing or has lost its end, and no reachable committer is guaranteed to hold every durable record."""
+    """The log is missing or has lost its end, and the reachable committers may lack some durable records."""
 
 
 class ConflictingLogError(LogError):
@@ -111,7 +111,7 @@ class ConflictingLogError(LogError):
 
 
 def load_log_state(data_dir: Path) -> LogState:
-    """Return the state of a log without opening it for writing. Raises LogError if it is damaged, and OSError."""
+    """Return the state of a log without opening it for writing. Raises LogError if it is damaged, or OSError."""
     directory = log_directory(data_dir)
     loaded = load_log(directory, DISK)
     complete = is_complete(DISK, directory, loaded.segments)
@@ -128,8 +128,10 @@ def choose_source(
     """Return the committer to copy from, "" to keep the local log, or None if too few have replied to decide.
 
     `others` has None for committers that have not replied. `accepted` means that the operator has accepted a loss.
-    Raises ConflictingLogError. Raises LogLostError if the local log is lost, all committers have replied, and their
-    logs are not enough to restore it.
+
+    Raises ConflictingLogError if the logs have diverged, or belong to different venues. Raises LogLostError if the
+    local log is lost, all committers have replied, and their logs are not enough to restore it. In that case,
+    `accepted` selects the most up-to-date log instead.
     """
     replies = {name: replica for name, replica in others.items() if replica is not None}
     longest = latest({_OWN: own, **replies})
@@ -144,7 +146,7 @@ def choose_source(
     if own.starts and own.starts[-1] not in kept.starts:
         raise ConflictingLogError(longest, "lacks an epoch of the sequencer's log")
     if len(replies) < settle_level - 1:
-        return None  # too few committers are connected for any record to become durable
+        return None  # with so few committers connected, no new record could become durable
     if is_intact or (_has_quorum(replies, len(others), settle_level) and expected.is_met_by(kept)):
         return longest
     if len(replies) < len(others):
@@ -209,9 +211,9 @@ async def repair(
         check_sealed_segments(repaired.reader)
         source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
         repaired.set_venue_id(expected.venue_id)
-        # Mark the log as incomplete only if it has lost records, and not if it merely copies a committer's extra
-        # blocks. Otherwise, if that copy were interrupted, the next start would mistake an ordinary crash for a loss of
-        # data.
+        # Mark the log as incomplete only if it has lost records. After an ordinary crash, the log may just need a
+        # committer's extra blocks. If it were marked for that copy and the copy were interrupted, the next start would
+        # report a loss of data that never happened.
         is_replaced = source is not None and expected.explain_loss(own)
         if is_replaced or not own.complete:
             repaired.mark_incomplete()
@@ -280,7 +282,7 @@ async def _wait_until(is_enough: Callable[[], bool], committers: Sequence[Commit
 
 
 async def _copy_from(source: CommitterLink, data_dir: Path, limits: StreamLimits, own: LogState, disk: Disk) -> Log:
-    """Make the closed local log equal to a committer's, and open it."""
+    """Make the local log equal to the log of `source`, and return it opened. The caller must have closed it first."""
     assert source.log_state is not None
     directory = log_directory(data_dir)
     shared, end = shared_end(own, source.log_state), source.log_state.end
@@ -315,8 +317,8 @@ class AcceptedLoss:
     def min_epoch(self) -> int:
         """An epoch number that is higher than that of any lost epoch.
 
-        It is the Unix time in seconds. Each sequencer start adds one to the epoch, and there is less than one start per
-        second, so no earlier epoch can have reached this number.
+        It is the time of the acceptance, in Unix seconds. Each sequencer start adds one to the epoch, and there is less
+        than one start per second, so no earlier epoch can have reached this number.
         """
         return self.at // SECOND_NS
 

@@ -36,8 +36,8 @@ class Catalog(msgspec.Struct, forbid_unknown_fields=True):
     def lists(self, partition_name: str, stream_name: str) -> bool:
         """Return whether the catalog covers a stream. A covered stream may have no entries."""
         # Never cover the session partition. Its journals are named after their sessions, so one could match a pattern
-        # such as `operator` by accident. Retention removes old journal records, and the catalog would still point to
-        # them.
+        # such as `operator` by accident. The catalog would then keep pointing to old journal records after retention
+        # had removed them.
         return partition_name != SESSION and matches_any(stream_name, self.patterns)
 
     def add(self, index: SegmentIndex, streams: Iterable[StreamKey]) -> None:
@@ -56,7 +56,7 @@ class Catalog(msgspec.Struct, forbid_unknown_fields=True):
         return entries.offsets[count - 1] if count else 0
 
     def find_next(self, streams: Iterable[StreamKey], start: int) -> int | None:
-        """Return the first log offset from `start` at which one of `streams` has an entry, or None."""
+        """Return the lowest log offset, at or after `start`, at which an entry of any of `streams` begins, or None."""
         found = []
         for stream in streams:
             offsets = self.entries.get(stream, _NO_ENTRIES).offsets
@@ -65,7 +65,7 @@ class Catalog(msgspec.Struct, forbid_unknown_fields=True):
         return min(found, default=None)
 
     def list_ranges(self, stream: StreamKey, start: int, stop: int) -> Iterable[Range]:
-        """Return the ranges of a stream's entries that begin between two log offsets."""
+        """Return the log offset range of each entry of a stream that begins at or after `start` and before `stop`."""
         entries = self.entries.get(stream, _NO_ENTRIES)
         wanted = slice(bisect_left(entries.offsets, start), bisect_left(entries.offsets, stop))
         return zip(entries.offsets[wanted], entries.ends[wanted], strict=True)

@@ -42,7 +42,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
 
 
 Job = bytes | Written | Seal
-"""A job of type bytes is a block to append to the active segment."""
+"""A unit of work for the committer. A job of type bytes is a block to append to the active segment."""
 Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
 _PREALLOCATED_BYTES = 64 * 1024
@@ -77,9 +77,12 @@ class Committer:
         self._worker.submit(self._work)
 
     def write_inline(self, blocks: Sequence[bytes]) -> None:
-        """Append blocks on the caller's thread. No submitted block or Seal may be outstanding.
+        """Append blocks on the caller's thread, without syncing them.
 
-        Raises OSError if the write fails, or if the worker's last sync failed and has not been reported yet.
+        Call this only if the worker has finished every block and Seal that was submitted to it.
+
+        Raises OSError if the write fails, or if an earlier write or sync has failed. The worker may not have reported
+        that failure yet.
         """
         if self._failed is not None:
             raise self._failed
@@ -166,8 +169,8 @@ class Committer:
         # Create the next segment atomically, because a torn segment header would prevent the next start.
         write_file(self._disk, job.next_path, job.next_header)
         self._disk.sync_directory(job.next_path.parent)
-        # Write the closed segment's index only after the next segment exists. A start that finds an index without a
-        # next segment can then be sure that a segment has been lost.
+        # Write the closed segment's index only after the next segment exists. If start-up finds an index but not the
+        # next segment, it can then be sure that a segment has been lost.
         write_file(self._disk, job.index_path, job.index_bytes)
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)

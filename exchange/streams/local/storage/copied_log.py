@@ -58,7 +58,10 @@ def create_copied_log(
     first_time: LogTimeNs,
     now: UtcNs,
 ) -> None:
-    """Begin a log in a sequencer's empty directory, for records from `first_time` on. Raises LogError or OSError."""
+    """Begin a log in a sequencer's empty directory, for records from `first_time` on.
+
+    `removed` describes, by partition name, what retention has removed from the source. Raises LogError or OSError.
+    """
     log = _open_log(directory, limits)
     try:
         # Use the Unix time as the epoch number, as after an accepted loss. It is higher than all of the venue's earlier
@@ -136,7 +139,8 @@ class CopiedLog:
     def commit(self) -> None:
         """Make the queued blocks durable, mirror them to the committers' logs, and update the catalog.
 
-        Otherwise the venue's first start would have to replicate the whole history, and build the catalog for it.
+        The last two steps save time at the venue's first start, which would otherwise have to replicate and catalog the
+        whole history.
         """
         self._log.commit_now()
         for mirror in self._mirrors:
@@ -214,8 +218,9 @@ class _RemovedSegment:
 
         The range is indexed as if it were a block that held record 0 of each of these streams.
         """
-        # Treat the binding stream as complete. Every subscriber reads it, so all of them would fail if it pointed to
-        # the omitted range. Its removed records are not needed, since the index has the streams' names.
+        # Treat the binding stream as complete. Every subscriber reads it, so every subscription would fail if its index
+        # entry pointed to the omitted range. Its removed records are not needed, since the index has the streams'
+        # names.
         whole = {BINDING_STREAM, *(run.stream for run in spared if run.first == 0)}
         removed = (it for it in table.streams.values() if it.name == _GAP_STREAM or (it.end and it.name not in whole))
         body_size = self._gap_end - self._gap_start - HEADER_SIZE

@@ -3,9 +3,9 @@
 A reader that needs a damaged block stops rather than skipping it. The file can often be restored, whereas skipping a
 report cannot be undone.
 
-Once the operator accepts the loss, readers treat the range like history that retention has removed. The acceptance is
-stored as a marker file beside the segment. If it were a record, the sequencer would have to read it from the damaged
-log.
+Once the operator accepts the loss, the reader of an affected stream gets RecordsLostError, which says where to resume.
+The acceptance is stored as a marker file beside the segment. If it were a record, the sequencer would have to read it
+from the damaged log.
 """
 
 import contextlib
@@ -55,7 +55,7 @@ class Damage:
         disk.sync_directory(self.segment.path.parent)
 
     def is_accepted(self, disk: Disk) -> bool:
-        """Return whether the operator has accepted the loss of the whole range."""
+        """Return whether the operator has accepted the loss of the whole range. Always False for an empty range."""
         path = self.segment.path
         markers = (_MARKER.fullmatch(file.suffix) for file in disk.files(path.parent, f"{path.stem}.lost-*"))
         return any(

@@ -79,7 +79,10 @@ class Disk:
         return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC, 0o600)
 
     def preallocate(self, descriptor: int, size: int) -> int:
-        """Write zeros for later writes to replace. Return the number of bytes, which may be below `size`."""
+        """Write `size` zero bytes at the file position, without moving it. Later writes overwrite them.
+
+        Returns the number of bytes written, which may be below `size`.
+        """
         return os.pwrite(descriptor, bytes(size), os.lseek(descriptor, 0, os.SEEK_CUR))
 
     def trim(self, descriptor: int) -> None:

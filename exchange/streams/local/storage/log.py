@@ -32,7 +32,10 @@ VENUE_ID_FILE = "venue-id"
 
 _FAST_SYNC_NS = 1_000_000
 _SLOW_SYNCS = 3
-"""After this many consecutive slow syncs, syncing moves off the event loop until a sync is fast again."""
+"""The number of consecutive slow syncs after which syncing moves off the event loop, until a sync is fast again.
+
+A sync is slow if it takes _FAST_SYNC_NS or longer.
+"""
 log = logger()
 
 
@@ -104,8 +107,8 @@ class Log:
     def mark_incomplete(self) -> None:
         """Durably mark the log as possibly missing records that it once had. Raises OSError.
 
-        The index files that lost segments have left behind are deleted, so that the log can grow again. They were the
-        evidence of the loss, so the marker file is written first.
+        This also deletes the index files that lost segments have left behind, so that the log can grow again. Those
+        files are the evidence of the loss, so they are deleted only after the marker file is durable.
         """
         write_file(self._disk, self.directory / RESTORING_MARKER, b"")
         self._disk.sync_directory(self.directory)
@@ -138,7 +141,9 @@ class Log:
     ) -> None:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
-        The epoch's number is synced before its first record, so a number is never reused (architecture, epochs).
+        The epoch's number is synced before any of its records is appended, so a number is never reused
+        (architecture, epochs).
+
         `settle_level` is stored with the epoch. Start-up repair later needs it to know how many committers form a
         quorum.
 
@@ -194,7 +199,7 @@ class Log:
         self._unwritten.append(block)
 
     def seal_segment(self) -> None:
-        """End the active segment. The next commit creates the following segment, and writes the index."""
+        """End the active segment. The next commit creates the new segment's file, and writes the old one's index."""
         sealed = self._active
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)
@@ -206,7 +211,8 @@ class Log:
     def write(self) -> None:
         """Write pending blocks to the operating system without syncing, so that they survive a process crash.
 
-        While a segment is being sealed, the committer thread writes them shortly afterwards instead.
+        If a segment is waiting to be sealed, or the committer thread has yet to write and sync earlier blocks, they are
+        passed to that thread instead. They may then still be unwritten when this returns.
         """
         if not self._unwritten:
             return
@@ -279,9 +285,10 @@ def is_complete(disk: Disk, directory: Path, segments: Sequence[Segment]) -> boo
 
 
 def list_orphaned_indexes(disk: Disk, directory: Path, segments: Sequence[Segment]) -> list[Path]:
-    """Return the index files whose next segment is missing.
+    """Return the index file of each segment N for which segment N + 1 is missing.
 
-    An index is written only after the next segment is created, so each of these proves that a segment has been lost.
+    The index of segment N is written only after segment N + 1 is created. Each of these files therefore proves that a
+    segment has been lost.
     """
     first = segment_path(directory, max(1, len(segments))).with_suffix(".index")
     return [path for path in disk.files(directory, "segment-*.index") if path.name >= first.name]
@@ -310,7 +317,8 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
     failed sync, the kernel may mark unwritten pages as clean, and keep serving them from its cache until a reboot. So
     everything that is not known to be synced is first written again.
 
-    Raises LogError if the segment changes meanwhile, and OSError.
+    Returns the torn tail, or None if there was none. Raises LogError if the segment changed while it was being loaded.
+    Also raises OSError.
     """
     if not loaded.segments:
         return None

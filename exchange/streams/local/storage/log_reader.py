@@ -148,7 +148,7 @@ def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] |
 
 
 def index_block(table: LogTable, index: SegmentIndex, offset: int, header: BlockHeader, block: bytes) -> None:
-    """Add the block at a log offset to the table and to its segment's index. Raises TableError or DamagedBlockError."""
+    """Add the block at a log offset to the table and to its segment's index. Raises TableError or MalformedRunError."""
     runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
     table.apply(header, block[HEADER_SIZE:], runs)
     index.add(offset, header, runs)
@@ -165,7 +165,7 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
             return
         is_torn = damage_is_torn_tail(loaded.disk, segment, loaded.end)
         # Before reporting damage, read the block once more. A running sequencer may have finished writing it since the
-        # first read, and then synced later blocks. The check above would mistake that for damage.
+        # first read, and then synced later blocks. `damage_is_torn_tail` would then wrongly indicate damage.
         if is_block_start(loaded.disk, segment, loaded.end):
             return
         if not is_torn:
@@ -192,7 +192,7 @@ class LogReader:
         self._indexes: OrderedDict[int, SegmentIndex] = OrderedDict()
         self._cached_ends: OrderedDict[int, SegmentEnds] = OrderedDict()
         self.catalog = Catalog()
-        """Empty, unless a CatalogKeeper or a LocalHistory provides one."""
+        """The log's catalog. It is empty unless a CatalogKeeper or a LocalHistory provides one."""
         self.indexes_loaded = 0
         self.read_cost = 0
         """The total cost of all reads so far: the bytes of blocks and indexes, plus _OPEN_COST for each file opened."""
@@ -213,9 +213,10 @@ class LogReader:
         """Yield a partition's blocks, from the one that contains `first` to the end of the log.
 
         A damaged range is skipped if the partition's next block continues at the expected position, because the damage
-        then hit only other partitions. Otherwise this raises LogError, as it does if no block follows the damage.
+        then hit only other partitions. If that block begins at a later position, or there is no such block, this raises
+        LogError.
 
-        Raises HistoryRemovedError if retention has removed records of this partition.
+        Raises HistoryRemovedError if retention has removed any of the requested records.
         """
         return self._blocks_from(self.position_offset(partition, first), partition, first, None)
 
@@ -380,12 +381,15 @@ class LogReader:
         return blocks
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
-        """Yield a partition's records from `first` to `end`. Raises KeyError for an unknown partition."""
+        """Yield a partition's records from `first` up to, but not including, `end` (by default the partition's end).
+
+        Raises KeyError for an unknown partition.
+        """
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
-        # Do not search for an empty range. For a position at the partition's end, the search would read the last
-        # segment, and would fail if retention had removed records from that segment.
+        # If the range is empty, return without looking up `first`. If `first` is the partition's end, the lookup would
+        # read the last segment, and would fail if retention had removed records from that segment.
         if first >= stop:
             return
         for header, block in self.skim_blocks(table.number, first):
@@ -401,9 +405,11 @@ class LogReader:
         return max(0, bisect_left(self.segments, self.end, key=lambda segment: segment.base) - 1)
 
     def _find_segment(self, is_reached: Callable[[SegmentEnds], bool], start: int = 0) -> int:
-        """Return the list index of the first segment from `start` whose ends satisfy `is_reached`, or `last_written`.
+        """Return the list index of the first segment, at or after `start`, whose ends satisfy `is_reached`.
 
-        This is a binary search, so `is_reached` must also hold for all later segments.
+        Only segments before `last_written` are tested. If none of them qualifies, return `last_written`.
+
+        This is a binary search, so once `is_reached` holds for a segment, it must hold for all later segments.
         """
         last = self.last_written
         if start >= last or not is_reached(self.ends_after(last - 1)):
@@ -419,7 +425,7 @@ class LogReader:
         return max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
 
     def _find_stream_position(self, stream: StreamKey, position: int, start: int = 0) -> int:
-        """Return the list index of the first segment from `start` in which a stream's end exceeds `position`."""
+        """Like `_find_segment`, but find the first segment after which the end of `stream` exceeds `position`."""
         if self._is_in_catalog(stream, start):
             if position < self.ends_after(self.catalog.segments - 1).stream_end(*stream):
                 return max(start, self._find_offset(self.catalog.find_position(stream, position)))
@@ -449,15 +455,15 @@ class LogReader:
             return False
         partition, number = stream
         table = self.table.partitions[partition]
-        # A stream that is not in the log yet has no records. The catalog has no entries for it, which is correct, so it
-        # counts as covered.
+        # A stream that is not in the log yet counts as covered. It has no records, so the catalog is right to have no
+        # entries for it.
         logged = table.streams.get(number)
         return logged is None or self.catalog.lists(table.name, logged.name)
 
     def extend_catalog(self, segments: int) -> Iterator[None]:
-        """Extend the catalog to the first `segments` segments, which must not exceed `last_written`.
+        """Extend the catalog to cover the log's first `segments` segments. That count must not exceed `last_written`.
 
-        Yields after each segment that has added entries, so that the caller can pause. Raises LogError or OSError.
+        Yields whenever it has added a segment's entries, so that the caller can pause. Raises LogError or OSError.
         """
         catalog = self.catalog
         streams = [
@@ -473,7 +479,11 @@ class LogReader:
         catalog.segments = segments
 
     def position_offset(self, partition: int, first: Position) -> int:
-        """Return a log offset at or before the block containing a position, or the log's end if it is not written."""
+        """Return a log offset at or before the block containing a partition position.
+
+        If the position is not written yet, the result is the offset of the partition's last index entry or the log's
+        end.
+        """
         if not self.segments:
             return self.end
         first = self.table.skip_lost(partition, first)
@@ -482,7 +492,10 @@ class LogReader:
         return self.end if offset is None else offset
 
     def stream_offset(self, partition: int, stream: int, position: StreamPosition) -> int:
-        """Return a log offset at or before the block containing a stream position, or the log's end if none does."""
+        """Return a log offset at or before the block containing a stream position.
+
+        If the position is not written yet, the result is the offset of the stream's last index entry or the log's end.
+        """
         segment_idx = self._find_stream_position((partition, stream), position)
         return next(
             (offset for offset, _ in self._index(segment_idx).stream_offsets(partition, stream, position)), self.end
@@ -509,9 +522,9 @@ class LogReader:
         return self._indexes[segment_idx]
 
     def ends_after(self, segment_idx: int) -> SegmentEnds:
-        """Return the partition and stream ends after a segment, which must be below `last_written`.
+        """Return the ends of all partitions and streams, as they were when a segment was sealed.
 
-        Raises LogError or OSError.
+        `segment_idx` must be below `last_written`. Raises LogError or OSError.
         """
         if segment_idx not in self._cached_ends:
             self._cached_ends[segment_idx] = self._load(segment_idx).decode_ends()
@@ -544,7 +557,7 @@ class LogReader:
         return file
 
     def _rebuild_index(self, segment_idx: int) -> bytes:
-        """Return the bytes of a sealed segment's index file, by scanning from the nearest earlier index."""
+        """Build the contents of a sealed segment's index file, by scanning the log from the nearest earlier index."""
         start, table = 0, LogTable()
         if known := _last_indexed(self.disk, self.segments[: segment_idx + 1]):
             last_indexed, table = known
@@ -582,7 +595,10 @@ class LogReader:
     def _read(
         self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None
     ) -> Iterator[LoggedBlock]:
-        """Yield intact blocks. Report any damage, and append it to `skipped` or, if that is None, raise LogError."""
+        """Yield a segment's intact blocks from `offset` to `stop`, and report any damage.
+
+        If `skipped` is None, damage raises LogError. Otherwise it is appended to `skipped`, and reading continues.
+        """
         self.read_cost += _OPEN_COST
         for found in salvage_blocks(self.disk, segment, offset, stop):
             if not isinstance(found, Damage):
@@ -597,9 +613,10 @@ class LogReader:
 
 
 def _join_by_grain(ranges: Iterable[Range], start: int) -> Iterator[Range]:
-    """Merge the index ranges that end above `start`, and yield them in pieces of up to about INDEX_GRAIN bytes.
+    """Yield the index ranges that end above `start`, in order, merging those that begin in the same grain.
 
-    Only ranges that overlap or touch are merged. Retention may have removed the bytes between the others.
+    A grain is a piece of the log of INDEX_GRAIN bytes. Two ranges are merged only if they overlap or touch, because
+    retention may have removed the bytes between them.
     """
     wanted = sorted((first, end) for first, end in ranges if end > start)
     for _, in_grain in groupby(wanted, key=lambda found: found[0] // INDEX_GRAIN):

@@ -83,7 +83,10 @@ def shared_end(one: LogState, other: LogState) -> int:
 
 
 def latest(replicas: Mapping[str, LogState]) -> str:
-    """Return the name of the most up-to-date replica of a log: the one with the latest start, and then the longest."""
+    """Return the name of the most up-to-date replica of a log.
+
+    That is the one with the latest sequencer start. If several have that start, it is the longest of them.
+    """
     return max(replicas, key=lambda name: (replicas[name].starts[-1:], replicas[name].end))
 
 
@@ -98,7 +101,7 @@ def explain_conflict(own: LogState, other: LogState) -> str:
     After a crash, a committer may have blocks that the sequencer had not synced yet. Those were never durable, so they
     may be truncated. But a crash cannot explain two other differences:
 
-    - The committer has a block that the sequencer had synced, and now lacks.
+    - The committer has a block that the sequencer once synced but no longer has.
     - The committer has a sequencer start that the sequencer lacks. The sequencer syncs each start before sending it to
       any committer.
     """
@@ -150,9 +153,9 @@ class LoggedPartition:
         self.end = End(position)
 
     def cut_after(self, epoch: Epoch) -> Position | None:
-        """Return the position at which `epoch` ended, or None if it is current.
+        """Return the position at which `epoch` ended, or None if it is the current epoch.
 
-        Any records that were read in `epoch` from that position on have been lost.
+        If a reader received records at or beyond that position during `epoch`, those records have been lost.
         """
         return next((start for number, start in self.epochs if number > epoch), None)
 
@@ -358,7 +361,11 @@ class SegmentIndex:
         self.block_count = 0
 
     def add(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
-        """Index the block at log offset `offset`, extending any entry that began in the same INDEX_GRAIN."""
+        """Index the block at log offset `offset`, for its partition and for each of its streams.
+
+        If the last entry of the partition or stream begins in the same piece of INDEX_GRAIN bytes as the block, that
+        entry is extended. Otherwise a new entry is added.
+        """
         self.block_count += 1
         grain_start, end = offset - offset % INDEX_GRAIN, offset + HEADER_SIZE + header.body_size
         index = self._partitions[header.partition]
@@ -374,7 +381,10 @@ class SegmentIndex:
                 index.append(run.first, offset, end)
 
     def position_offset(self, partition: int, position: Position) -> int | None:
-        """Return a log offset at or before the block containing `position`, or None if it precedes this segment."""
+        """Return a log offset at or before the block containing `position`.
+
+        Return None if this segment has no block of the partition, or if `position` precedes the first such block.
+        """
         positions = self._partitions.get(partition)
         return None if positions is None else positions.offset_for(position)
 
@@ -400,7 +410,7 @@ class SegmentIndex:
             self._streams[partition, stream].collapse()
 
     def collapse_partition(self, partition: int) -> None:
-        """Replace a partition's entries with one, so that a reader of any position begins at its first block."""
+        """Merge a partition's entries into one, so that any lookup finds the partition's first block in the segment."""
         self._partitions[partition].collapse()
 
     def to_fields(self) -> list[Any]:

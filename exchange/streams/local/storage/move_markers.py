@@ -1,7 +1,7 @@
-"""Marker files that keep a venue from starting on a log: the retired source of a move, or its incomplete copy.
+"""Marker files that keep a venue from starting on a log that a move has retired, or has not finished writing.
 
-A marker is named like a segment, but the name is invalid. Older releases, which know nothing of moves, therefore also
-refuse to open the log (decision 275).
+A marker's name matches the pattern of segment files, but is not a valid segment name. Older releases, which know
+nothing of moves, therefore also refuse to open the log (decision 275).
 """
 
 from pathlib import Path
@@ -21,7 +21,7 @@ class _MoveDisk(Disk):
 
 
 MOVE_DISK = _MoveDisk()
-"""A Disk that hides the markers from directory listings, so that a move can open the logs that they block."""
+"""A Disk that hides the markers from directory listings, so that a move can open a log that has a marker."""
 
 
 def explain_closed_log(disk: Disk, directory: Path) -> str:

@@ -49,7 +49,11 @@ log = logger()
 
 
 def free_point(reader: LogReader, checkpoints: tuple[str, ...], committed: int) -> int:
-    """Return the lowest log offset that is still needed. `committed` is the offset that every committer has synced."""
+    """Return the lowest log offset that a committer or a replica still needs.
+
+    `checkpoints` names the replicas' checkpoint streams. `committed` is the log offset up to which every committer has
+    synced.
+    """
     return min([committed, *(offset for name in checkpoints for offset in _pinned_offsets(reader, name))])
 
 
@@ -76,7 +80,7 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
 
 
 def journal_tails(reader: LogReader) -> dict[int, int]:
-    """Return, for each session journal by stream number, the first position that a gateway needs to take it over."""
+    """Map each session journal's stream number to the first position that a gateway needs for a takeover."""
     journals = reader.partitions.get(SESSION)
     streams = () if journals is None else tuple(journals.streams.values())
     return {stream.number: find_journal_tail(stream.end) for stream in streams}
@@ -126,7 +130,7 @@ def _find_permanent(index: SegmentIndex, table: LogTable, retention: Retention) 
 def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
     """Yield the log offset range of each block without records: an epoch's start, or a move's binding of streams.
 
-    These blocks must be kept. They name partitions and streams, which a reader needs if an index is lost.
+    These blocks must be kept. If an index is lost, a reader needs them for the names of the partitions and streams.
     """
     for first in {segment.base, *(start.offset for start in table.starts if start.offset > segment.base)}:
         # Ignore a damaged block. Otherwise damage that the operator has accepted would block retention for ever.
@@ -139,7 +143,7 @@ def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterat
 
 
 def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention, journals: Mapping[int, int]) -> int:
-    """Return the position from which the policy REMOVE must keep a stream, or the stream's end if it keeps nothing."""
+    """Return the first stream position that the policy REMOVE must keep, or the stream's end if none must be kept."""
     if partition == SESSION:
         return 0 if stream.number == BINDING_NUMBER else journals.get(stream.number, 0)
     is_permanent = partition == COMMAND or stream.number == BINDING_NUMBER or retention.is_permanent(stream.name)
@@ -186,7 +190,7 @@ class Retainer:
         if not self._is_next_expired():
             return
         reader = self._log.reader
-        # Computed once per poll, because it reads many indexes on the event loop.
+        # Compute the free point only once per poll, because that reads many indexes on the event loop.
         self._free_point = free_point(reader, self.retention.checkpoints, self._committed())
         journals, end = journal_tails(reader), self._log.end
         # Retention keeps only the last records of each session journal, from the positions in `journals`. Wait until

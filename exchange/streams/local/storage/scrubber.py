@@ -1,7 +1,7 @@
 """Background verification of a log's sealed segments.
 
-The scrub runs on the sequencer's event loop, in small steps. A thread would compete with orders for the interpreter
-lock.
+The scrub runs in small steps on the event loop of the sequencer or committer that keeps the log. A thread would compete
+with orders for the interpreter lock.
 
 Each pass goes from the newest segment to the oldest, because sessions and decoders are most likely to need the newest.
 A pass can take weeks, so its progress is saved, and it resumes after a restart.
@@ -33,7 +33,7 @@ log = logger()
 class _Progress(msgspec.Struct):
     """The scrub's saved progress: the number of the next segment to verify, and the numbers of the damaged segments.
 
-    `next_number` is 0 after the oldest segment, when the scrub starts again from the newest.
+    A `next_number` of 0 means that a new pass is due, which starts at the newest sealed segment.
     """
 
     next_number: int = 0
@@ -41,7 +41,7 @@ class _Progress(msgspec.Struct):
 
 
 def save_suspects(disk: Disk, directory: Path, numbers: list[int]) -> None:
-    """Make the first scrub of a log begin with these segments. Raises OSError."""
+    """Make the scrub verify these segments first after the next start, and discard its progress. Raises OSError."""
     save_hint(disk, directory / _HINT_FILE, _Progress(damaged=numbers))
 
 
@@ -56,7 +56,7 @@ class Scrubber:
         self._bytes_per_s = bytes_per_s
         self._next_number = 0
         self._suspects: list[int] = []
-        """The segments that had damage before the restart, and have not been verified since."""
+        """The numbers of the segments that were known to be damaged before this start, and are not verified yet."""
         self.failure = ""
         """The error that stopped the scrub, or "". Health reports it, because a stopped scrub finds no new damage."""
 

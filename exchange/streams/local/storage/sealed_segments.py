@@ -22,7 +22,10 @@ _REMEDY = "put the right file back (docs/venue/troubleshooting.md, A start that 
 
 
 def check_sealed_segments(log: LogReader) -> None:
-    """Raise LogError if a sealed segment is not the log's own, unless its damage has been accepted. Raises OSError."""
+    """Raise LogError if a sealed segment has the wrong size, or belongs to another log. May also raise OSError.
+
+    A wrong size is allowed if the operator has accepted damage in that segment.
+    """
     disk = log.disk
     for segment, following in pairwise(log.segments):
         end = segment.base + segment.size(disk)
@@ -66,7 +69,10 @@ def _read_first_time(disk: Disk, segment: Segment) -> LogTimeNs | None:
 
 
 def _matches_index(disk: Disk, segment: Segment) -> bool:
-    """Return whether the time of a segment's last block appears in its index. Also True if either is unreadable."""
+    """Return whether the time of a segment's last block appears in its index file.
+
+    Also returns True if the segment or the index file cannot be read.
+    """
     file = read_index_file(disk, segment)
     if file is None:
         return True

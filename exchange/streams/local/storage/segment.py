@@ -57,7 +57,7 @@ Range = tuple[int, int]
 
 
 def merge_ranges(ranges: Iterable[Range]) -> list[Range]:
-    """Return the ranges in ascending order, with those that overlap or touch joined."""
+    """Sort the ranges, and join those that overlap or touch."""
     merged: list[Range] = []
     for start, end in sorted(ranges):
         if merged and start <= merged[-1][1]:
@@ -115,11 +115,19 @@ class SegmentBytes:
         return self.size > 0 and self._archive is not None and not self._archive.complete
 
     def needs_archiving(self, removal: bool) -> bool:
-        """Return whether the segment is not archived yet or, with `removal`, still has all its bytes."""
+        """Return whether retention still has to process the segment. `removal` is true if the policy is REMOVE.
+
+        A segment that is not archived yet always needs it. With `removal`, so does an archive that still has all the
+        segment's bytes.
+        """
         return self.size > 0 and (self._archive is None or (removal and self._archive.complete))
 
     def read(self, offset: int, size: int) -> bytes:
-        """Read at most `size` bytes at `offset`. Raises LogError if damaged and HistoryRemovedError if removed."""
+        """Read at most `size` bytes at `offset` in the segment file, or in its archive.
+
+        An archive raises LogError if the bytes at `offset` are damaged, and HistoryRemovedError if retention has
+        removed them. The bytes of a plain file are not verified.
+        """
         if self._archive is None:
             try:
                 return self._disk.read(self._path, offset, size)
@@ -130,7 +138,8 @@ class SegmentBytes:
     def advance(self, offset: int, step: int) -> int:
         """Return the next offset at which to search for a block, normally `step` bytes after `offset`.
 
-        In an archive, the result stops at the end of a chunk, and jumps over omitted bytes.
+        In an archive, the result is at most the end of the chunk that contains `offset`. If the archive omits `offset`,
+        the result is the end of the omitted range.
         """
         return offset + step if self._archive is None else self._archive.advance(offset, step)
 
@@ -181,7 +190,7 @@ def list_segments_after(disk: Disk, last: Segment) -> list[Segment]:
 
 
 def _open_segment(disk: Disk, path: Path) -> Segment | None:
-    """Read a segment's header. Return None if its creation was interrupted, in which case it has no blocks."""
+    """Read a segment's header. Return None if the file's creation was interrupted, so that it has no blocks."""
     match = _NAME.fullmatch(path.name)
     if match is None:
         raise LogError(f"{path}: invalid segment file name")
@@ -255,7 +264,7 @@ def is_block_start(disk: Disk, segment: Segment, offset: int) -> bool:
 def damage_is_torn_tail(disk: Disk, segment: Segment, offset: int) -> bool:
     """Return whether invalid bytes at log offset `offset` could be a write interrupted by a crash.
 
-    They cannot be if a later intact block shows that the log was already synced beyond `offset`.
+    The result is False if the header of a later intact block shows that the log had been synced beyond `offset`.
     """
     return all(header.synced <= offset for _, header in find_blocks_after(disk, segment, offset))
 
@@ -316,7 +325,10 @@ def parse_index_file(data: bytes) -> IndexFile:
 
 
 def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
-    """Read a segment's index file. Return None if it is missing or invalid. Raises LogError for another format."""
+    """Read a segment's index file. Return None if it is missing or invalid.
+
+    Raises LogError if its format version is not supported.
+    """
     try:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
@@ -332,7 +344,10 @@ def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
 
 
 def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | None:
-    """Load a segment's index and final table. Return None if the file is missing or invalid."""
+    """Load a segment's index, and the log's table as of the segment's end.
+
+    Returns None if the index file is missing or invalid.
+    """
     file = read_index_file(disk, segment)
     return None if file is None else (file.decode_index(), file.decode_table())
 
@@ -377,7 +392,8 @@ def write_archive(
             for start in range(first, min(end, source.size), CHUNK_BYTES):
                 raw = source.read(start, min(CHUNK_BYTES, end - start))
                 if len(raw) < min(CHUNK_BYTES, end - start):
-                    # The read was short. Read the next byte, only to raise the error if the source is damaged there.
+                    # A read stops early, without an error, before damaged or removed bytes. Read the next byte, which
+                    # raises the error in that case.
                     source.read(start + len(raw), 1)
                 data = zstandard.compress(raw, _LEVEL)
                 write_all(disk, descriptor, [data])
