@@ -119,14 +119,16 @@ def _summarize_causes(status: VenueStatus, rows: int) -> list[str]:
 
 def _describe_cause(cause: Cause, status: VenueStatus) -> Iterator[str]:
     """Yield the lines for a cause: its check and code as in the alert, its reason, and its remedy."""
-    # A monitor of release 1.5 has reasons only in its checks. A cause can name a check, a pair of replicas such as
-    # `matcher:sym-1`, whose checks are `matcher:sym-1:a` and `matcher:sym-1:b`, or a process that a reason begins with.
+    # A monitor of release 1.5 has reasons only in its checks, so find those that belong to the cause. The cause may
+    # name a check itself. It may name a pair of replicas, such as `matcher:sym-1` for the checks `matcher:sym-1:a` and
+    # `matcher:sym-1:b`. Or it may name a process, with which the checks' reasons then begin.
     checks = (
         check
         for check in status.health.checks
         if cause.check in (check.name, check.name.rpartition(":")[0]) or check.reason.startswith(f"{cause.check} ")
     )
-    reason = cause.reason or next((check.reason for check in checks if check.reason), "see --all")
+    distinct_reasons = dict.fromkeys(check.reason for check in checks if check.reason)
+    reason = cause.reason or "; ".join(distinct_reasons) or "see --all"
     yield f"  {cause.check} reports {cause.code}: {reason}"
     for process in status.processes:
         if process.name == cause.check and (error := _find_last_error(process)):

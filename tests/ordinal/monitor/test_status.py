@@ -179,6 +179,16 @@ def test_cause_from_a_monitor_of_release_1_5_takes_its_reason_from_the_checks(
     assert show(build_status(health=health))[1] == f"  {subject} reports {code}: {reason}"
 
 
+def test_cause_of_a_pair_from_a_monitor_of_release_1_5_has_the_reasons_of_both_replicas() -> None:
+    reasons = {"matcher:sym-1:a": "matcher-a is not running", "matcher:sym-1:b": "version 18 is not active"}
+    checks = tuple(
+        Check(name, connected=False, caught_up=False, current=False, age_s=0, reason=reason)
+        for name, reason in reasons.items()
+    )
+    health = Health("failed", checks, causes=(Cause("matcher:sym-1", "DECODER_STOPPED"),))
+    assert show(build_status(health=health))[1].endswith(": matcher-a is not running; version 18 is not active")
+
+
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
     status = VenueStatus(
         health=Health("ok", ()),
