@@ -37,7 +37,7 @@ orders and IDs, which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see
 
 The category says what becomes of the order when a replace is rejected. With *time or load* or *state or limit*, the
 replace is [refused](rules.md#refused-replaces), and can still reduce or cancel its order. With *request*, the order is
-unchanged.
+unchanged. So it is with *state or limit*, if the replace is also wrong in itself, such as a GTD replace with no expiry.
 """
 
 _CATEGORIES = {

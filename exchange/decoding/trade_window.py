@@ -67,9 +67,9 @@ class TradeWindow:
         self._on_drop = on_drop
         self.limit = REMEMBERED_TRADES
         self._earliest_start = 0
-        """The lowest index at which the window may start: its start just before the limit last changed.
+        """The index at which the window started when the limit was last changed.
 
-        This keeps a higher limit from bringing back earlier entries.
+        The window never starts before this index, so raising the limit does not bring back entries that have left it.
         """
         self._first_page = 0
         self._pages: list[bytes] = []

@@ -125,9 +125,12 @@ class ClusterCopy:
         self._marks = marks
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
-        """Delete and recreate the logs, except the command partition's, which holds the note.
+        """Delete the logs, and create empty ones for `partitions`.
 
-        Then store what `removed` has for each partition: its state at its floor, and the records kept below that.
+        The command partition's log is kept, because its metadata has the note that describes the move.
+
+        `removed` describes the history that retention has removed. For each partition in it, store the state at the
+        retention floor, and the older records that retention has spared.
         """
 
         async def create(restorer: LogRestorer) -> None:

@@ -2,11 +2,11 @@
 
 A command is stored here only when things have already gone wrong, so the store must tolerate faults:
 
-- The disk may be full. When the venue starts, it therefore fills the file with zeros. Storing a command only overwrites
-  some of them.
+- The disk may be full. So the commands are kept in a preallocated file. Each start of the venue pads that file with
+  zeros to its full size, and a new command only overwrites an empty slot.
 - Power may fail during a write. Each command has its own slot with a checksum, so a torn write harms no other command.
-- The disk may be read-only, broken or stalled. Every write therefore has a timeout, and falls back to a *spare file* on
-  another file system.
+- The disk may be read-only, broken or stalled. Storing a command therefore has a timeout, and falls back to a
+  *spare file* on another file system.
 
 The first slot holds a random *stamp*, which changes with every new command. A sequencer polls only the stamp, and reads
 the commands when it has changed.

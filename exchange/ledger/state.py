@@ -487,8 +487,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True, dict=True):
     def _note_trade_record(self, transaction: Transaction) -> None:
         """Update `last_trades` and `amendments` for a bust, a correction, or a record that could not be booked.
 
-        A record that could not be booked is treated as if it had been. Otherwise a member's balance query would keep
-        waiting for a trade that will never be booked.
+        A trade that the clearing partitioner has skipped counts as booked, and a record that cannot be decoded restarts
+        the tracking. Otherwise a member's balance query would keep waiting for a trade that will never be booked.
         """
         source, operation = transaction.source, transaction.operation
         if self.trades_noted_since is None or not source.startswith(TRADES_PREFIX):

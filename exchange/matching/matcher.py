@@ -189,7 +189,7 @@ class Matcher:
         return self.activity.band_rejects.list_blocked(self.instruments, self._tape.now)
 
     def is_in_use(self, symbol: str) -> bool:
-        """Return whether an instrument has an open order, or anyone may hold a position in it.
+        """Return whether an instrument has an open order, or an open interest that is nonzero or unknown.
 
         Return False for an unknown symbol.
         """

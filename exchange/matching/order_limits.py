@@ -116,8 +116,9 @@ class OrderLimits:
 
         Such a replace is invalid in itself, whatever the state of the market. `check` makes these checks too.
         """
-        # An expiry that has passed is not a fault of the request, which may only have been slow to arrive. So do not
-        # compare the stated expiry with the time. `attributes` still has it, to be checked against the time in force.
+        # An expiry that has passed does not make the request invalid, because it may only have been slow to arrive.
+        # Clear the stated expiry, so that it is not compared with the clock. Whether it fits the TimeInForce is still
+        # checked, from `attributes`.
         if request.options is not None:
             request = structs.replace(request, options=structs.replace(request.options, expire_time=0, expire_date=0))
         reject = self._check_options(request, attributes, instrument)

@@ -63,7 +63,8 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
 def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
     """Extend an auction, and so postpone its uncross and the change to `next_phase`. Return whether it was extended.
 
-    Do nothing if it has been extended before, or if no time is left for an extension.
+    If no auction is in progress, start a volatility auction. Do nothing if the auction has been extended before, or if
+    no time is left for an extension.
     """
     auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
     if auction.is_extended or end <= tape.now:

@@ -11,9 +11,11 @@ which takes the same steps after every event:
 A session always ends in the same way: its connection starts to close, and the registry calls `stop`. `stop` passes the
 `ConnectionEnd` to the application, which uses it for cancel on disconnect. This class determines that value:
 
-- If the venue logs the client out, the caller gives the value. With several such calls, the last one counts.
-- Otherwise, a Logout from the client makes it LOGOUT.
-- In all other cases it is LOST. RESET also becomes LOST if the reset has dropped some of the client's input.
+- If the venue logs the client out, it is the `end` that was last passed to `log_out` or `queue_logout`, such as RESET.
+- Otherwise it is LOGOUT if the client has sent a Logout, and LOST if it has not.
+
+There is one exception. RESET becomes LOST if some of the client's input was dropped, and the client has sent no Logout.
+That input may have included cancels.
 
 When the FIX session asks to disconnect, or the client closes its side of the socket, the connection stays open until
 step 4 has sent all output. That also delays cancel on disconnect. A stalled journal would delay it indefinitely, so

@@ -153,7 +153,7 @@ class Acceptor:
         self._is_withdrawn = False
         self._second = 0
         self._recent_connections: Counter[str | int] = Counter()
-        """Connections accepted in the current second, by source address."""
+        """Connections accepted in the current second, by `site_of` their address."""
         self._pending: ConnectionsByAddress[FixConnection] = ConnectionsByAddress()
         """The connections that have not authenticated."""
         self._all_closed = asyncio.Event()

@@ -57,9 +57,10 @@ def spend_budget(
 
 
 def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
-    """Raise a budget by `amount`, and instruct its matcher to do the same. `amount` is in the units of `to_exact`.
+    """Raise a budget by `amount`, and instruct its matcher to do the same.
 
-    If the account is blocked, first instruct the matcher to cancel the account's orders.
+    `amount` is not in minor units, but in the finer units that `to_exact` returns. If the account is blocked, first
+    instruct the matcher to cancel the account's orders.
     """
     account, asset, state = budget.account, budget.asset, builder.state
     if state.is_blocked(account):

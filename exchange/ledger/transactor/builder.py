@@ -169,8 +169,12 @@ class TransactionBuilder:
         """Raise RejectedError if the pending entries break a rule that all operations share.
 
         The whole transaction must balance, and have at most MAX_ENTRIES entries. The entries after the savepoint
-        `since` must not overflow or change a position in a contract. They also must not overdraw an account or take
-        funds that are set aside, such as for a budget. `may_overdraw` skips these last two checks.
+        `since` must not:
+
+        - change a position in a contract
+        - make a balance overflow
+        - overdraw an account, unless `may_overdraw` is set
+        - take funds that are set aside, such as for a budget, unless `may_overdraw` is set
         """
         self.check_balanced()
         if self.state.contracts:
@@ -213,9 +217,10 @@ class TransactionBuilder:
         return f"{self.format_amount(amount, asset)}{more}", remedy
 
     def check_no_contract(self, since: Savepoint) -> None:
-        """Raise RejectedError if the asset of an entry after a savepoint is a contract.
+        """Raise RejectedError if any entry after the savepoint `since` changes a position in a contract.
 
-        Only trades and the settlement may change positions in a contract, because the positions must sum to zero.
+        Only trades and the settlement may do that. A deposit, for example, would give a member a long position with no
+        member on the short side.
         """
         for entry in self.entries[since.entries :]:
             if entry.asset in self.state.contracts:

@@ -118,7 +118,7 @@ class Status(IntEnum):
     ACCOUNT_FROZEN = 49
     """The operation would debit a frozen account, transfer funds to it, or make it the source or target of a hold."""
     LIMIT_EXCEEDED = 50
-    """A table of the ledger is full, or the transaction is too large. The size is checked after all other rules."""
+    """A table of the ledger is full, or the transaction is too large. Its size in bytes is checked last."""
     UNBALANCED = 51
     """The entries do not sum to zero in every asset."""
     INSUFFICIENT_FUNDS = 52

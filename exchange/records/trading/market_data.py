@@ -173,6 +173,7 @@ class PublicTradeAmended(Payload, frozen=True, tag=Kind.PUBLIC_TRADE_AMENDED.val
     - `statistics` covers the trading day, and is None if no trade is left in that day.
     - `earlier_trade` refills the list of recent trades after a bust has removed one. It becomes the list's oldest
       trade.
+    - `previous_close` is the last standing trade before the current trading day, or None.
     """
 
     symbol: str

@@ -74,8 +74,8 @@ MAX_AUCTION_S = 86_400
 class PhaseSet(Payload, frozen=True, tag=Kind.PHASE_SET.value):
     """Sets the phase of the instrument `symbol`, even if that instrument is halted.
 
-    If `symbol` is None, the command applies to all instruments that are not halted. `duration_s` is the time limit of
-    an auction, in seconds. 0 means no time limit.
+    If `symbol` is None, the command applies to all instruments that are not halted, delisted or ended. `duration_s` is
+    the time limit of an auction, in seconds. 0 means no time limit.
     """
 
     symbol: str | None

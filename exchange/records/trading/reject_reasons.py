@@ -25,7 +25,10 @@ class RejectReason(IntEnum):
     DUPLICATE_CL_ORD_ID = 2
     """The participant has already used this ClOrdID(11): for a live order, or for a recent terminal or rejected one."""
     LATE_ORDER = 54
-    """The request was sequenced more than `stall_timeout_ms` after the gateway received it."""
+    """The request was sequenced more than `stall_timeout_ms` after the gateway received it.
+
+    A close-out gets this reason if its balances were read more than that long ago.
+    """
     CLOCK_NOT_ACCEPTED = 194
     """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time.
 

@@ -113,10 +113,10 @@ class Comparison:
         if self.is_slow:
             self.is_slow = _is_far_above(min(self.own_s, self._worst_of_latest_s), self.majority_s)
         else:
-            # Judge the server by a low estimate of its time, so that a burst of load does not make it count as slow.
-            # The estimate is its best recent time, or its median minus _NOISE_S if that is higher. For example, ten
-            # measurements of 60 ms give 60 ms. Two fast ones and then eight of 500 ms give 250 ms. If the last
-            # _LATEST_ROUNDS times were all below the median, the highest of them replaces the median.
+            # Use a low estimate of the server's time, so that a burst of load does not make it count as slow. Start
+            # from its median time. If its last _LATEST_ROUNDS times were all lower, it has recovered, so start from the
+            # worst of those instead. Then subtract _NOISE_S, but do not go below its best recent time. For example, two
+            # fast times and then eight of 500 ms give 500 - 250 = 250 ms. Ten times of 60 ms give 60 ms.
             certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
@@ -127,7 +127,7 @@ class Comparison:
 
     @property
     def majority_s(self) -> float:
-        """The typical time that a majority of the cluster needs to answer, without the help of this node's server.
+        """The typical time until enough of the other servers have answered to form a majority of the whole cluster.
 
         It is the median of the recent results of `find_majority_time`.
         """

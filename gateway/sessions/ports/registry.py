@@ -136,9 +136,9 @@ class SessionRegistry:
             if session.pending is not None:
                 session.update(*session.pending)
 
-        # The client may have rejected News(B) messages on its previous connection. Cancel any journal lookups that are
-        # still classifying them. These lookups share a CPU budget with all resends. If they kept running, a client
-        # could take more of that budget by reconnecting.
+        # When a client rejects a News(B), a task looks it up in the journal, to see whether it counts as a rejected
+        # report. Cancel that task if it still runs for the previous connection. It shares a CPU budget with all
+        # resends, so a client could otherwise take more of that budget by reconnecting.
         if session.classifying is not None:
             session.classifying.cancel()
             session.classifying = None

@@ -172,7 +172,7 @@ def test_earlier_expiry_cancels_the_order(old: Any, new: Any, is_canceled: bool)
 
 @pytest.mark.parametrize(("rules", "outcome"), [(Rules.RELEASE_1_5, []), (Rules.RELEASE_2_0, ["REPLACE_REFUSED A"])])
 @pytest.mark.parametrize("expiry", [{"expire_time": at(10)}, {"expire_date": 2000_01_01}])
-def test_expiry_that_has_passed_on_the_way_cancels_the_order(expiry: Any, rules: Rules, outcome: list[str]) -> None:
+def test_expiry_that_has_passed_cancels_the_order(expiry: Any, rules: Rules, outcome: list[str]) -> None:
     venue = scheduled_venue()
     venue.send("refdata", LimitSet("rules", rules))
     venue.tick_at(11)
@@ -376,6 +376,15 @@ def test_replace_that_waits_too_long_for_funds_is_refused() -> None:
     assert market.put(ORDERS, build_replace(20, 900, side=BUY)) == []
     market.time_offset += 5 * SECOND_NS
     assert texts(market.tick()) == ["CREDIT_UNAVAILABLE", "REPLACE_REFUSED A"]
+
+
+def test_replace_that_expires_while_it_waits_for_funds_cancels_its_order() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    replace = build_replace(20, 900, side=BUY, time_in_force=GTD, expire_time=market.now + SECOND_NS)
+    assert market.put(ORDERS, replace) == []
+    market.time_offset += 2 * SECOND_NS
+    assert texts(market.grant(10_000)) == ["INVALID_EXPIRY", "REPLACE_REFUSED A"]
 
 
 @pytest.mark.parametrize(("lots", "price", "reports"), [(10, 900, ["Replaced G"]), (11, 900, []), (9, 1_001, [])])
