@@ -65,6 +65,11 @@ class StallDetector:
             self._recovering_since[partition] = now
         else:
             self._reopen_after_delay(partition, now)
+        # The first heartbeat may be for a tick from before a restart. Its lag is then the time for which the venue was
+        # stopped, and can be nearly the whole timeout. Leave half the timeout for the next heartbeat, so that the gate
+        # does not close just as the venue opens.
+        if partition not in self._tick_times:
+            lag = min(lag, settings.stall_timeout_ms * MILLISECOND_NS // 2)
         self._last_tick_at[partition] = MonotonicNs(now - lag)
         self._tick_times[partition] = tick_time
 

@@ -45,6 +45,7 @@ def test_heartbeats_that_waited_for_a_suspended_gateway_do_not_reopen_the_gate()
 
 def test_a_lagging_partition_stalls_although_heartbeats_arrive() -> None:
     detector = make_detector()
+    detector.on_heartbeat("sym-1", 0, 0, 0)
     detector.on_heartbeat("sym-1", 0, 2_900 * MS, 0)
     assert detector.stalled_partitions(100 * MS) == []
     detector.on_heartbeat("sym-1", 100 * MS, 3_200 * MS, 300 * MS)
@@ -85,6 +86,16 @@ def test_a_stored_heartbeat_is_used_only_if_recent(age_ms: int, is_used: bool) -
     detector.on_stored_heartbeat("sym-1", 5_000 * MS, (5_000 + age_ms) * MS, 0)
     assert detector.is_initialized(0) == is_used
     assert detector.stalled_partitions(1_501 * MS) == (["sym-1"] if age_ms == 1_500 else [])
+
+
+def test_first_heartbeat_from_before_a_restart_leaves_time_for_the_next() -> None:
+    """The venue was stopped for just less than the timeout, with a tick still on its way."""
+    detector = make_detector()
+    detector.on_heartbeat("sym-2", 7, 7, 0)
+    detector.on_heartbeat("sym-1", 5_000 * MS, 7_990 * MS, 0)
+    assert detector.is_initialized(0)
+    assert detector.stalled_partitions(1_500 * MS) == []
+    assert detector.stalled_partitions(1_501 * MS) == ["sym-1"]
 
 
 async def test_a_starting_gateway_reads_the_last_stored_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
