@@ -23,5 +23,5 @@ def test_subscribers_have_correct_books_under_load(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_each_order_on_a_quiet_market_has_a_report_and_both_updates(tmp_path: Path) -> None:
     table, worst = quiet_market.measure(Options(targets=("single",), rounds=1, scale=0.1), tmp_path)
-    assert (table.columns, len(table.rows)) == (["Measure", "single"], 7)
-    assert worst.rows == table.rows[:6]
+    assert (table.columns, len(table.rows)) == (["Measure", "single"], 6)
+    assert worst.rows == table.rows
