@@ -327,7 +327,7 @@ def _encode(pending: PendingCommand) -> bytes:
 def _decode(slot: bytes) -> PendingCommand | None:
     """Decode a slot. Return None if it is empty or torn.
 
-    It is safe to ignore a torn slot, because the operator was never told that the command in it was stored.
+    It is safe to ignore a torn slot, because its command was never acknowledged to the operator.
     """
     if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or (body := strip_checksum(slot)) is None:
         return None

@@ -380,7 +380,7 @@ class SessionJournal:
         return all(number < self.state.applied_resets.get(cause, 0) for cause, number in required)
 
     def announce_resets(self, resets: Resets) -> bytes:
-        """Mark `resets` as announced, and return the state record. Write it before the member is told of them."""
+        """Mark `resets` as announced, and return the state record. Journal it before sending the announcement."""
         self.state.announced_resets = dict(resets)
         return self.record_state(StateChangeReason.UPDATED)
 

@@ -42,7 +42,8 @@ _HEARD_S = 4.0
 The timeout tells two faults apart:
 - A server whose connections to the other servers are jammed still answers, although late. It disturbs the cluster, so
   it is suspended.
-- An unreachable server is cut off or stopped. It disturbs nobody, and needs no suspension.
+- An unreachable server has failed, or is behind a network partition. It cannot delay the others, so it is not
+  suspended.
 """
 _PAUSE_S = 5.0
 """The seconds to wait before another leadership handover, or before retesting a network link that proved healthy."""

@@ -405,7 +405,7 @@ class Sequencer:
         self._advance_levels([self.by_number[number] for number in partitions if number in self.by_number])
 
     def _advance_levels(self, synced: Iterable[Appender]) -> None:
-        """Advance the commit levels of the partitions that a committer has just synced, and serve whoever waits."""
+        """Advance the commit levels of the partitions just synced, then answer claims and deliver to readers."""
         if self._committers:
             for appender in synced:
                 appender.raise_levels([committer.ends.get(appender.number, End(0)) for committer in self._committers])

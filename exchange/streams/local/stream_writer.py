@@ -22,7 +22,7 @@ _RUN_RECORDS = 4096
 
 
 class LostRecordsError(AssertionError):
-    """The log has lost durable records: a stream is shorter than the durable end that this writer was told earlier."""
+    """The log has lost durable records: a stream ends before the position that was acknowledged as durable."""
 
 
 class WriterConnection(Protocol):
@@ -147,7 +147,7 @@ class StreamWriter(Publication):
     def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         """Mark the stream open, and queue the retained records from position `end` on for sending.
 
-        Raises LostRecordsError if `end` is below the durable end that this writer was told earlier. Raises
+        Raises LostRecordsError if `end` is below the position that was acknowledged as durable. Raises
         ForeignRecordsError if this should be the only writer, but the stream ends beyond the last record that this
         writer has staged.
         """
