@@ -140,13 +140,16 @@ def follow_audit(data: Path, sources: Path) -> subprocess.Popen[str]:
 
 
 def interrupted_audit(data: Path, sources: Path) -> list[str]:
-    """Return the audit's output after Ctrl-C. It signals no readiness, so retry with longer delays."""
+    """Return the output of an audit that Ctrl-C has stopped after it compared some records.
+
+    The audit does not signal that it has begun, so try again with a longer delay if Ctrl-C came too early.
+    """
     for delay_s in (2, 4, 8, 16):
         shadow = follow_audit(data, sources)
         time.sleep(delay_s)
         shadow.send_signal(signal.SIGINT)
         printed, _ = shadow.communicate(timeout=DEADLINE_S)
-        if shadow.returncode == 0 and printed:
+        if shadow.returncode == 0 and "below position" in printed:
             return printed.splitlines()
     raise AssertionError(printed)
 
