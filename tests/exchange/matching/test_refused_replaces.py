@@ -180,6 +180,16 @@ def test_expiry_that_has_passed_cancels_the_order(expiry: Any, rules: Rules, out
     assert venue.send(ACME, build_replace(10, 103, time_in_force=GTD, **expiry)) == ["INVALID_EXPIRY", *outcome]
 
 
+def test_order_whose_new_expiry_has_passed_is_not_in_the_auction() -> None:
+    venue = scheduled_venue()
+    venue.tick_at(9.5)
+    venue.order("A", SELL, 10, 100)
+    venue.order("b", BUY, 10, 100)
+    replace = build_replace(10, 100, time_in_force=GTD, expire_time=at(9.25))
+    assert venue.send(ACME, replace) == ["INVALID_EXPIRY", "REPLACE_REFUSED A"]
+    assert venue.set_phase("CONTINUOUS") == ["CONTINUOUS"]
+
+
 def test_stop_is_only_reduced() -> None:
     venue = Venue(min_notional="5")
     venue.order("A", SELL, 100, 90, GTC, stop_price=95)

@@ -41,6 +41,14 @@ def test_retreat_beyond_the_band_is_followed_by_the_cancel(version: Version) -> 
 
 
 @pytest.mark.parametrize("version", Version)
+def test_expire_time_that_has_passed_is_followed_by_the_cancel(version: Version) -> None:
+    replies = offer(version).send("CL1", "G", f"11=R|41=A|21=1|{TERMS}38=1000|44=100|59=6|126=20200101-00:00:00|")
+    assert outline(replies) == ["9 R - INVALID_EXPIRY", "8 A 0 REPLACE_REFUSED"]
+    for reply in replies:
+        validate_report(reply, version)
+
+
+@pytest.mark.parametrize("version", Version)
 @pytest.mark.parametrize(("reason", "msg_type"), [("STALE_ORDER", "9"), ("THROTTLED", "j"), ("GATE_CLOSED", "j")])
 def test_reject_is_followed_by_the_reduction_or_the_cancel(version: Version, reason: str, msg_type: str) -> None:
     market = offer(version)
