@@ -269,7 +269,8 @@ async def test_drop_copy_is_measured_after_the_loss_of_its_gateway(cluster: Clus
         async with aiohttp.request("GET", f"{other.url('http')}/metrics") as response:
             samples = dict(re.findall(r"^ordinal_drop_copy_(\S+) (\S+)$", await response.text(), re.MULTILINE))
         lags = [value for name, value in samples.items() if name.startswith("lag_records")]
-        return (lags != ["1.0"] or not float(samples.get("unread_seconds", 0))) and f"the metrics are {samples}"
+        is_measured = lags == ["1.0", "1.0"] and float(samples.get("unread_seconds", 0)) > 0  # by both other gateways
+        return not is_measured and f"the metrics are {samples}"
 
     await until_clear(find_obstacle)
 
