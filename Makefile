@@ -141,7 +141,7 @@ test-containers: $(INSTALLED_TEST) network-tools container-tools
 # Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
 # the endurance test, which runs beside the rest. It begins with test-oldest.
 # TESTS selects a part: make soak TESTS='tests/simulation -k single'
-soak: $(INSTALLED_LONG) system-packages network-tools container-tools bytecode
+soak: $(INSTALLED_LONG) system-packages chromium network-tools container-tools $(JSPUREFIX) bytecode
 ifdef TESTS
 	$(SOAK) $(PARALLEL) 2 $(TESTS)
 else
