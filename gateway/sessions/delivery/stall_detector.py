@@ -65,10 +65,10 @@ class StallDetector:
             self._recovering_since[partition] = now
         else:
             self._reopen_after_delay(partition, now)
-        # The first heartbeat may be for a tick from before a restart. Its lag is then the time for which the venue was
-        # stopped, and can be nearly the whole timeout. Leave half the timeout for the next heartbeat, so that the gate
-        # does not close just as the venue opens.
-        if partition not in self._tick_times:
+        # The first heartbeat may be for a tick from before a restart. Its lag then includes the downtime, and can be
+        # nearly the whole timeout. Leave half the timeout for the next heartbeat, so that the gate does not close just
+        # as the venue opens. A gate that has already closed gets no extra time: it would reopen during a backlog.
+        if partition not in self._tick_times and partition not in self._recovering_since:
             lag = min(lag, settings.stall_timeout_ms * MILLISECOND_NS // 2)
         self._last_tick_at[partition] = MonotonicNs(now - lag)
         self._tick_times[partition] = tick_time

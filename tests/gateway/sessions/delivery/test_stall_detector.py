@@ -45,7 +45,7 @@ def test_heartbeats_that_waited_for_a_suspended_gateway_do_not_reopen_the_gate()
 
 def test_a_lagging_partition_stalls_although_heartbeats_arrive() -> None:
     detector = make_detector()
-    detector.on_heartbeat("sym-1", 0, 0, 0)
+    detector.on_heartbeat("sym-1", 0, 0, 0)  # the lag of the first heartbeat would be capped
     detector.on_heartbeat("sym-1", 0, 2_900 * MS, 0)
     assert detector.stalled_partitions(100 * MS) == []
     detector.on_heartbeat("sym-1", 100 * MS, 3_200 * MS, 300 * MS)
@@ -96,6 +96,14 @@ def test_first_heartbeat_from_before_a_restart_leaves_time_for_the_next() -> Non
     assert detector.is_initialized(0)
     assert detector.stalled_partitions(1_500 * MS) == []
     assert detector.stalled_partitions(1_501 * MS) == ["sym-1"]
+
+
+def test_gateway_that_starts_during_a_backlog_keeps_its_gate_closed() -> None:
+    detector = make_detector()
+    assert detector.stalled_partitions(0) == []
+    for now_ms in (4_000, 5_000, 6_000):
+        detector.on_heartbeat("sym-1", (now_ms - 2_900) * MS, now_ms * MS, now_ms * MS)
+        assert "sym-1" in detector.stalled_partitions(now_ms * MS)
 
 
 async def test_a_starting_gateway_reads_the_last_stored_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
