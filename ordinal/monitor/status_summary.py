@@ -121,7 +121,7 @@ def _describe_cause(cause: Cause, status: VenueStatus) -> Iterator[str]:
     """Yield the lines for a cause: its check and code as in the alert, its reason, and its remedy."""
     # A monitor of release 1.5 has reasons only in its checks, so find those that belong to the cause. The cause may
     # name a check itself. It may name a pair of replicas, such as `matcher:sym-1` for the checks `matcher:sym-1:a` and
-    # `matcher:sym-1:b`. Or it may name a process, with which the checks' reasons then begin.
+    # `matcher:sym-1:b`. Or it may name a process, as in the reason `matcher-a is not running`.
     checks = (
         check
         for check in status.health.checks
