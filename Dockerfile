@@ -1,5 +1,5 @@
 # One image for a whole venue, one of its processes or the sandbox (docs/venue/containers.md).
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 
 COPY . /src
 RUN python3 -m venv /opt/ordinal \

@@ -5,8 +5,9 @@
 PREFERRED := python$(shell cat .python-version)
 NEWEST := python3.15
 PYTHONS := $(PREFERRED) python3 $(NEWEST)
+REQUIRE_VERSION := import sys; sys.exit(sys.version_info < (3, 14))
 PYTHON ?= $(shell for python in $(PYTHONS); do \
-	$$python -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 14))' 2>/dev/null && echo $$python && exit; \
+	$$python -c 'import ensurepip; $(REQUIRE_VERSION)' 2>/dev/null && echo $$python && exit; \
 	done; echo python3)
 VENV := .venv
 BIN := $(VENV)/bin
@@ -28,6 +29,8 @@ JSPUREFIX := build/jspurefix/.installed
 # deno.jsonc has its settings. The cache would otherwise be in the home directory.
 DENO := DENO_DIR=build/deno DENO_NO_UPDATE_CHECK=1 DENO_NO_PACKAGE_JSON=1 $(BIN)/deno
 BASE_IMAGE := build/base-image
+CONDA = $(shell command -v micromamba || command -v mamba || command -v conda)
+CONDA_CREATE = $(CONDA) create --yes --quiet --override-channels --channel conda-forge
 # Followed by the number of workers. tests/conftest.py groups the tests.
 PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
 SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis" --time-limit 14400
@@ -114,10 +117,9 @@ long-computations:
 # The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset
 test-newest: PATH := $(PATH):$(CURDIR)/build/$(NEWEST)/bin
-test-newest: CONDA = $(shell command -v micromamba || command -v mamba || command -v conda)
 test-newest:
-	@$(NEWEST) -c 'import ensurepip' 2>/dev/null || test -z '$(CONDA)' || $(CONDA) create --yes --quiet \
-		--prefix '$(CURDIR)/build/$(NEWEST)' --override-channels --channel conda-forge $(NEWEST:python%=python=%)
+	@$(NEWEST) -c 'import ensurepip' 2>/dev/null || test -z '$(CONDA)' \
+		|| $(CONDA_CREATE) --prefix '$(CURDIR)/build/$(NEWEST)' $(NEWEST:python%=python=%)
 	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(NEWEST) -m tests.stranger \
 		&& $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
 		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
@@ -271,18 +273,15 @@ bytecode: | $(BIN)/pip
 clean:
 	rm -rf $(VENV) build .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
-# Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
+# Recreate the venv after an interrupted install, because pip treats partly installed packages as complete.
+# Also recreate one that an earlier release made with a Python that is now too old.
 # The egg-info that release 1.x left in a checkout would be taken for the installed version.
-# The .pth file of the editable install is rewritten with a relative path: Python 3.11 does not start if the locale
-# cannot decode the absolute one.
 define install
-	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
+	@test ! -e $(VENV)/.installing && $(BIN)/python -c '$(REQUIRE_VERSION)' || $(create_venv)
 	@touch $(VENV)/.installing
 	@rm -rf ordinal_exchange.egg-info
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable '$(1)' $(2)
-	@for file in $(VENV)/lib/*/site-packages/*ordinal_exchange.pth; do \
-		$(PYTHON) -c 'import os, sys; print(os.path.relpath(".", sys.argv[1]))' $${file%/*} > $$file; done
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
 endef
@@ -312,14 +311,17 @@ $(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip
 $(INSTALLED_SITE): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[site])
 
-GET_PYTHON := see docs/getting-started.md
 $(BIN)/pip:
-	@command -v $(PYTHON) >/dev/null || { echo 'missing: $(PYTHON) ($(GET_PYTHON))' >&2; exit 1; }
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' \
-		|| { echo 'missing: Python 3.14 or later ($(GET_PYTHON); make PYTHON=PATH chooses one)' >&2; exit 1; }
-	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null \
-		|| { echo 'missing: the venv module (Debian: apt-get install python3-venv)' >&2; exit 1; }
-	$(PYTHON) -m venv --clear $(VENV)
+	@$(create_venv)
+
+GET_PYTHON := see docs/getting-started.md; make PYTHON=PATH chooses one
+define create_venv
+{ $(PYTHON) -c '$(REQUIRE_VERSION)' 2>/dev/null \
+	|| { echo 'missing: Python 3.14 or later, which $(PYTHON) is not ($(GET_PYTHON))' >&2; exit 1; }; \
+	$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null \
+	|| { echo 'missing: the venv module (Debian and Ubuntu: apt-get install python3-venv)' >&2; exit 1; }; \
+	$(PYTHON) -m venv --clear $(VENV); }
+endef
 
 # Install the Debian package $(2) unless the command $(1) succeeds, and then run $(3), if given.
 # Without root, the tests that need the package report a skip.
@@ -362,19 +364,20 @@ network-tools:
 	$(call system_package,command -v nft,nftables)
 
 # The image is built on a Debian from debootstrap, so that its test needs no registry.
+# Debian's Python is too old, so it gets one from conda-forge.
 .PHONY: container-tools
 container-tools:
 	$(call system_package,command -v buildah,buildah)
 	$(call system_package,command -v curl,curl)
 	$(call system_package,command -v debootstrap,debootstrap)
-	@test -d $(BASE_IMAGE) || test "$$(id -u)" != 0 || ! command -v debootstrap >/dev/null \
+	@test -d $(BASE_IMAGE) || test "$$(id -u)" != 0 || ! command -v debootstrap >/dev/null || test -z '$(CONDA)' \
 		|| { rm -rf $(BASE_IMAGE).new && mkdir -p build \
-		&& debootstrap --variant=minbase --include=python3-venv bookworm $(BASE_IMAGE).new >/dev/null \
+		&& debootstrap --variant=minbase bookworm $(BASE_IMAGE).new >/dev/null \
+		&& $(CONDA_CREATE) --prefix '$(CURDIR)/$(BASE_IMAGE).new/opt/python' $(PREFERRED:python%=python=%) \
 		&& mv $(BASE_IMAGE).new $(BASE_IMAGE); }
 
-# A FIX engine for Node.js, for tests/processes/test_jspurefix.py. Without npm, that test reports a skip.
+# A FIX engine for Node.js, for tests/processes/test_jspurefix.py. Without Node.js 26, that test reports a skip.
 $(JSPUREFIX): tests/processes/jspurefix/package.json tests/processes/jspurefix/package-lock.json
-	$(call system_package,command -v npm,npm)
 	@mkdir -p $(@D) && cp $^ $(@D)
-	@cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error && touch $(@F) \
-		|| echo 'jspurefix could not be installed'
+	@cd $(@D) && npm ci --engine-strict --ignore-scripts --no-audit --no-fund --loglevel=error && touch $(@F) \
+		|| echo 'jspurefix could not be installed: it needs Node.js 26 or later, with npm'

@@ -2,11 +2,8 @@
 
 import asyncio
 import socket
-from typing import TypeVar
 
 from tests.kit.load.client import LoadSession
-
-_Session = TypeVar("_Session", bound=LoadSession)
 
 
 def count_reports(data: bytes) -> int:
@@ -34,7 +31,7 @@ class CountingSession(LoadSession):
         self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
 
-async def connect(session: _Session, host: str, port: int) -> _Session:
+async def connect[Session: LoadSession](session: Session, host: str, port: int) -> Session:
     """Connect a session and return it, without waiting for the Logon reply."""
     await asyncio.get_running_loop().create_connection(lambda: session, host, port)
     return session

@@ -43,7 +43,7 @@ class Probe:
         self.delays_ns: dict[str, list[int]] = {name: [] for name in (REPORT, *FEEDS)}
 
     @classmethod
-    async def connect(cls, stack: AsyncExitStack, venue: RunningVenue) -> "Probe":
+    async def connect(cls, stack: AsyncExitStack, venue: RunningVenue) -> Probe:
         """Log on and subscribe, until `stack` is closed."""
         member = await venue.logged_on("CRUX-1")
         subscriber = await venue.logged_on("CRUX-MD", port=venue.market_data_port)

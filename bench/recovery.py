@@ -96,7 +96,7 @@ async def _time_catch_up(venue: RunningVenue) -> float:
         try:
             edges = {part.name: part.levels["sequenced"] for part in (await venue.status(SEQUENCER)).partitions}
             status = await venue.status(MATCHER)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         replicas = [replica for replica in status.decoders if replica.kind != CLOCK]
         if status.pid != killed and replicas and all(it.position >= edges[it.partition] for it in replicas):

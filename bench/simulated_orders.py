@@ -25,7 +25,6 @@ from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from random import Random
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -70,7 +69,6 @@ _FIRST_INTERVAL_NS = 500 * MILLISECOND
 _WARM_UP_ROUNDS = 50
 """Python specializes the code that it has run a few times."""
 
-_Choice = TypeVar("_Choice")
 _call_counted = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.py_object)(("PyObject_CallNoArgs", ctypes.pythonapi))
 
 
@@ -83,7 +81,7 @@ class _NoChance(Random):
     def randrange(self, start: int, stop: int = 0) -> int:
         return (start + stop) // 2
 
-    def choice(self, choices: Sequence[_Choice]) -> _Choice:
+    def choice[Choice](self, choices: Sequence[Choice]) -> Choice:
         return choices[0]
 
 

@@ -20,7 +20,7 @@ def make_synchronous(directory: Path) -> bool:
     """Run `chattr +S` on a directory. Return whether writes to a new file in it are then synced."""
     try:
         subprocess.run(["chattr", "+S", directory], capture_output=True, check=True)
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         return False
     before = count_written_pages()
     with (directory / "trial").open("wb", buffering=0) as file:

@@ -99,7 +99,7 @@ class Initiator:
         try:
             self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
             reason = await self._serve(reader, writer)
-            # Do not close twice. In Python 3.11, that would make the abort() below fail for a TLS transport.
+            # Do not close twice. After that, the abort() below would do nothing to a TLS transport of asyncio.
             if not writer.is_closing():
                 writer.close()
             with suppress(OSError):

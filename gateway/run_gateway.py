@@ -89,7 +89,7 @@ class Gateway:
         config: ProcessConfig,
         entry: GatewayEntry,
         clients: dict[str, StreamClient] | None = None,
-        adapt: "Adapt | None" = None,
+        adapt: Adapt | None = None,
     ) -> None:
         self._config = config
         self._entry = entry

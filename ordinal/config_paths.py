@@ -49,7 +49,7 @@ def locate(config: Path, place: Placement) -> Path:
     own = place(config)
     places: dict[Path, Path] = {}
     for path in (own, *map(place, _list_targets(config))):
-        places.setdefault(_resolve(path), path)
+        places.setdefault(path.resolve(), path)
     existing = [path for path in places.values() if _may_exist(path)]
     used = [path for path in existing if not _is_unused_directory(path)]
     if len(used) > 1:
@@ -90,16 +90,11 @@ def link_data_dir(config: Path) -> None:
 def _list_targets(config: Path) -> list[Path]:
     """Return each file that a chain of links leads through. A venue may have been started by any of these names."""
     targets: list[Path] = []
-    # Not Path.is_symlink, which raises for an unreadable directory.
-    while os.path.islink(config) and config not in targets[:-1]:  # noqa: PTH114
+    while config.is_symlink() and config not in targets[:-1]:
         target = config.parent / config.readlink()
-        config = _resolve(target.parent) / target.name
+        config = target.parent.resolve() / target.name
         targets.append(config)
     return targets
-
-
-def _resolve(path: Path) -> Path:
-    return Path(os.path.realpath(path))  # before Python 3.13, Path.resolve raises for a loop of links
 
 
 def _may_exist(path: Path) -> bool:

@@ -1,6 +1,6 @@
 """The `ordinal_venue` fixture. pytest loads this module in every run, so it imports the venue only when it is used."""
 
-from __future__ import annotations  # an old pytest lacks some of these types, and must still start
+from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

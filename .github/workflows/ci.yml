@@ -25,14 +25,16 @@ jobs:
       matrix:
         target: [check, test, test-long]
     container:
-      image: debian:12
+      image: python:3.14-bookworm
       options: --init --privileged --shm-size 1g  # the cluster tests create network namespaces
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates curl git python3-dev python3-venv
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
           fetch-depth: 0  # the upgrade test runs release 1.0.0 from the history
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: package.json
       # In a container, git otherwise rejects the checkout because another user owns it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make ${{ matrix.target }}
@@ -62,7 +64,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      # With the runner's own make and Python, as on a user's Mac. CC=false proves that nothing is compiled.
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      # With the runner's own make, as on a user's Mac. CC=false proves that nothing is compiled.
       - run: CC=false make install
       - name: Start the demo, trade, stop and audit
         timeout-minutes: 5

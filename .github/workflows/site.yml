@@ -22,8 +22,8 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
-      - run: make site PYTHON=python3.11
+          python-version-file: .python-version
+      - run: make site
       - uses: actions/upload-pages-artifact@v3
         with:
           path: build/site

@@ -69,7 +69,7 @@ class Age:
     """If set, only `days` and `idle_entries` apply."""
 
     @property
-    def young(self) -> "Age":
+    def young(self) -> Age:
         """The same deployment with the same active members, after one day."""
         members, idle_entries = min(self.members, ACTIVE_MEMBERS), min(self.idle_entries, 1)
         return replace(self, days=1, segments=1, members=members, settled_contracts=1, idle_entries=idle_entries)
@@ -79,7 +79,7 @@ class Age:
         """The names of the members that have a session."""
         return [f"M{number}" for number in range(min(self.members, ACTIVE_MEMBERS))]
 
-    def resize(self, options: Options) -> "Age":
+    def resize(self, options: Options) -> Age:
         """Return this age at the scale of a run."""
         return replace(
             self,

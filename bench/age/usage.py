@@ -35,7 +35,7 @@ class Usage(NamedTuple):
     """By the pid of each sequencer, because its count starts again with its process."""
     log_bytes: int
 
-    def subtract(self, before: "Usage") -> Cost:
+    def subtract(self, before: Usage) -> Cost:
         """Return the cost of what has happened since `before`."""
         return Cost(
             cpu_s=(self.cpu_us - before.cpu_us) / 1e6,

@@ -17,7 +17,7 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 from statistics import mean
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import uvloop
 
@@ -64,7 +64,6 @@ _PARTITION_KINDS = {
     "clearing": "`clearing`",
 }
 
-_Key = TypeVar("_Key")
 _Amounts = Mapping[tuple[str, str], float]
 """By process name and measure."""
 _Column = dict[str, float]
@@ -259,5 +258,5 @@ def _average_processes(work: _Amounts) -> _Column:
     return column
 
 
-def _divide(totals: Mapping[_Key, float], count: float) -> dict[_Key, float]:
+def _divide[Key](totals: Mapping[Key, float], count: float) -> dict[Key, float]:
     return {key: total / count for key, total in totals.items()}

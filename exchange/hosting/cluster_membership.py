@@ -151,7 +151,7 @@ async def _fetch_store(server: str, address: JetStreamAddress, user: str) -> _St
             replies = await client.subscribe(f"{subjects.inbox(user)}.{secrets.token_hex(8)}")
             await client.publish(subjects.stores, msgspec.json.encode(request), replies.subject)
             return msgspec.json.decode((await replies.next_msg(_TIMEOUT_S)).data, type=_Report).data
-    except (OSError, NatsError, StreamClientError, msgspec.DecodeError):
+    except OSError, NatsError, StreamClientError, msgspec.DecodeError:
         return _Store()
 
 
@@ -160,7 +160,7 @@ async def accepts_user(address: JetStreamAddress, user: str) -> bool:
     try:
         async with _log_in(address, user):
             return True
-    except (OSError, StreamClientError):
+    except OSError, StreamClientError:
         return False
 
 

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
-from typing import TypeVar
 
 from exchange.hosting.cluster_storage import WAIT_S, connect
 from exchange.records.partitions import COMMAND
@@ -26,8 +25,6 @@ from exchange.streams.jetstream.log_reader import MOVED, MOVING, RESTORING
 from exchange.streams.jetstream.log_transfer import LogRestorer, LogRetirer
 from exchange.streams.jetstream.subjects import Subjects
 from exchange.streams.moving import CopyTakenError, MoveNote, PartitionRun, RemovedPart, decode_note, encode_note
-
-_Result = TypeVar("_Result")
 
 
 def _read_note(info: LogInfo | None, key: str) -> MoveNote | None:
@@ -66,8 +63,8 @@ class ClusterSource:
         """Make every log read-only by sealing its JetStream stream, and store the note in the log's metadata."""
         self._run(lambda retirer: retirer.retire(note))
 
-    def _run(self, work: Callable[[LogRetirer], Awaitable[_Result]]) -> _Result:
-        async def run() -> _Result:
+    def _run[Result](self, work: Callable[[LogRetirer], Awaitable[Result]]) -> Result:
+        async def run() -> Result:
             async with connect(self._address, self._indexer) as connection:
                 return await work(LogRetirer(connection, self._address.partitions, WAIT_S))
 
@@ -199,13 +196,13 @@ class ClusterCopy:
 
         self._run(check_and_work, partitions)
 
-    def _run(self, work: Callable[[LogRestorer], Awaitable[_Result]], partitions: Iterable[str] = ()) -> _Result:
+    def _run[Result](self, work: Callable[[LogRestorer], Awaitable[Result]], partitions: Iterable[str] = ()) -> Result:
         """Run `work` on a new connection.
 
         No event loop runs between two calls, so a connection that stayed open would not answer the server's pings.
         """
 
-        async def run() -> _Result:
+        async def run() -> Result:
             async with connect(self._address, self._user) as connection:
                 return await work(LogRestorer(connection, partitions or self._address.partitions, WAIT_S))
 

@@ -26,7 +26,7 @@ def has_permit(directory: Path, venue_id: str, disk: Disk = DISK) -> bool:
     """Return whether the venue with this ID may begin a log in a directory. Raises OSError."""
     try:
         return disk.read(directory / PERMIT_FILE) == f"{venue_id}\n".encode()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 

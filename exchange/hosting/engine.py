@@ -40,7 +40,7 @@ class MessageTooLargeError(ValueError):
 class Relay:
     """Sends requests to the other hosts of a cluster, and answers theirs, over one NATS connection."""
 
-    def __init__(self, connection: "Connection") -> None:
+    def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self.subjects = connection.subjects
 

@@ -21,5 +21,5 @@ def load_backup_time(data_dir: Path) -> UtcNs:
     """Return the stored time, or 0 if there is none or it is unreadable."""
     try:
         return int((data_dir / _NAME).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0

@@ -479,7 +479,7 @@ def _index_if_intact(segment: Segment, stop: int, table: LogTable) -> SegmentInd
             index_block(table, index, offset, header, block)
     except TableError as error:
         raise LogError(f"{segment.path}: {error}") from error
-    except (DamagedBlockError, LogError):
+    except DamagedBlockError, LogError:
         return None
     return index
 

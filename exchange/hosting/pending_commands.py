@@ -24,7 +24,6 @@ from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec import structs
@@ -46,8 +45,6 @@ _MAX_SLOTS = 4096
 _STAMP_BYTES = 16
 _EMPTY_SLOT = bytes(_SLOT_BYTES)
 _OTHER_USER = "the venue may not accept a file of this user; run the command as the venue's user"
-
-_Result = TypeVar("_Result")
 
 
 class PendingCommand(msgspec.Struct, frozen=True):
@@ -190,7 +187,7 @@ class PendingCommands:
             if is_spare and not self._is_spare_private():
                 return False
             os.lstat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         except OSError:
             if is_spare:  # an inaccessible spare directory must not stop the venue, so treat its file as missing
@@ -237,7 +234,7 @@ class PendingCommands:
         """
         try:
             return self._run_dir.stat().st_uid
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if os.geteuid() == 0:
                 with suppress(OSError):  # a new disk has no run directory yet, so use the data directory's owner
                     return self.path.parent.stat().st_uid
@@ -251,7 +248,7 @@ class PendingCommands:
             return os.geteuid()
 
 
-async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> _Result:
+async def _change_with_timeout[Result](change: Callable[[threading.Event], Result]) -> Result:
     """Call `change` with a timeout, and pass it an event that is set once the caller has stopped waiting.
 
     `change` must check the event after it gets the file's lock, and do nothing if the event is set. A late change could
@@ -264,13 +261,13 @@ async def _change_with_timeout(change: Callable[[threading.Event], _Result]) -> 
         is_abandoned.set()
 
 
-async def call_with_timeout(function: Callable[[], _Result], timeout_s: float = _DISK_TIMEOUT_S) -> _Result:
+async def call_with_timeout[Result](function: Callable[[], Result], timeout_s: float = _DISK_TIMEOUT_S) -> Result:
     """Call a function that uses a disk. Raise TimeoutError if it takes too long, although it may still complete.
 
     The function runs in its own daemon thread. In the event loop's executor, a stuck call would keep the process from
     exiting, because the loop joins those threads when it closes.
     """
-    outcome: Future[_Result] = Future()
+    outcome: Future[Result] = Future()
     outcome.set_running_or_notify_cancel()
 
     def call() -> None:

@@ -51,7 +51,7 @@ class _Listings:
                 for record in self._reader.stream_records(self._appender.name, stream.name, self._next):
                     self._state.apply(decode_reference_data(record.payload))
                     self._next = StreamPosition(record.stream_position + 1)
-        except (LogError, OSError):
+        except LogError, OSError:
             return True  # the listings are unknown, so append the halt and let the matcher decide
         return symbol in self._state.instruments
 

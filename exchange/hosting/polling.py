@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -40,7 +39,6 @@ from exchange.telemetry.status import (
 )
 
 INTERVAL_S = 0.5
-_Status = TypeVar("_Status", bound=ProcessStatus)
 
 NO_LEADER = "cannot reach a leader: an election is in progress, or a quorum of NATS servers is out of reach"
 NO_INDEXER = "no indexer responds"
@@ -131,12 +129,12 @@ async def _repeat(poll: Callable[[], Awaitable[None]], first_due: MonotonicSecon
         await asyncio.sleep(first_due + intervals * INTERVAL_S - time.monotonic())
 
 
-def select_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> dict[str, _Status]:
+def select_statuses[Status: ProcessStatus](polled: Mapping[str, PollResult], kind: type[Status]) -> dict[str, Status]:
     """Return each process's status of the type `kind`, by process name. A process without one is left out."""
     return {name: part for name, result in polled.items() if (part := find_part(result.status, kind)) is not None}
 
 
-def list_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> list[_Status]:
+def list_statuses[Status: ProcessStatus](polled: Mapping[str, PollResult], kind: type[Status]) -> list[Status]:
     """Return all documents of one kind. Unlike `select_statuses`, this can return several per process.
 
     For example, the decoders and the auditors of a process each have a DecoderHostStatus.
@@ -144,7 +142,9 @@ def list_statuses(polled: Mapping[str, PollResult], kind: type[_Status]) -> list
     return [part for result in polled.values() for part in select_parts(result.status, kind)]
 
 
-async def poll_statuses(client: StatusClient, names: Iterable[str], kind: type[_Status]) -> dict[str, _Status]:
+async def poll_statuses[Status: ProcessStatus](
+    client: StatusClient, names: Iterable[str], kind: type[Status]
+) -> dict[str, Status]:
     """Poll the named processes once. Return the status of type `kind` of each process that replies with one."""
     poller = StatusPoller(client, names)
     await poller.poll_once()

@@ -7,7 +7,6 @@ decoder process does not import the config loader and starts in a tenth of a sec
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -38,7 +37,6 @@ SERVICES = ("committer", "sequencer", INDEXER, DECODER_SERVICE, "gateway", "ledg
 They stop in reverse order. The services of the log therefore stop last, and can still make the others' final records
 durable.
 """
-_Group = TypeVar("_Group")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +49,7 @@ class LimitTable:
 
     values: Mapping[str, int]
 
-    def select(self, group: type[_Group]) -> _Group:
+    def select[Group](self, group: type[Group]) -> Group:
         """Build a group of limits, such as StreamLimits. A field that is missing from the table gets its default."""
         return msgspec.convert(self.values, group)
 
@@ -84,7 +82,7 @@ class Role:
     tag: str | None = None
 
     @classmethod
-    def parse(cls, text: str) -> "Role":
+    def parse(cls, text: str) -> Role:
         """Parse a role as written in the config. Raises ValueError if it is malformed."""
         parts = text.split(":")
         if not all(parts) or len(parts) > 3:

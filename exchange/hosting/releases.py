@@ -58,7 +58,6 @@ async def find_old_processes(client: StatusClient, names: Iterable[str], timeout
 
     async def fetch(name: str) -> None:
         with suppress(OSError, ValueError):
-            # Do not use `asyncio.wait_for`, which leaves a reference cycle on Python 3.11 when it fails.
             async with asyncio.timeout(timeout_s):
                 statuses[name] = await client.fetch(name)
 

@@ -46,7 +46,7 @@ def load_request(data_dir: Path) -> SafeModeRequest | None:
         return msgspec.json.decode((data_dir / _NAME).read_bytes(), type=SafeModeRequest)
     except FileNotFoundError:
         return None
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return SafeModeRequest("config", f"{_NAME} exists, but cannot be read")
 
 

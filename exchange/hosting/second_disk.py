@@ -79,7 +79,7 @@ def _locate_record(data_dir: Path, committer: str) -> Path:
 def _load_number(path: Path) -> int:
     try:
         return int(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return 0
 
 

@@ -153,7 +153,7 @@ class StatusClient:
         try:
             reply = await self._request(node, _RecordRequest(process, interrupt), RECORD_TIMEOUT_S)
             return msgspec.json.decode(reply, type=RecordInProgress)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     async def request_book(self, process: str, partition: str, symbol: str) -> bytes:

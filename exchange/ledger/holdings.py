@@ -48,7 +48,7 @@ class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
     price: Amount | None = None
     quote: str = ""
 
-    def add(self, lots: Iterable[Lot]) -> "Cost":
+    def add(self, lots: Iterable[Lot]) -> Cost:
         """Return the cost after more trades. A trade that only reduces the position keeps the average price."""
         position, average, quote = int(self.quantity), None if self.price is None else int(self.price), self.quote
         for lot in lots:

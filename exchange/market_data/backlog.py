@@ -10,7 +10,6 @@ backlog keeps growing because it does not read.
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 MARKET_DATA_BACKLOG_BYTES = 256 * 1024 * 1024
 """How far a subscriber may fall behind, in bytes.
@@ -26,8 +25,6 @@ TRADE_BYTES = 128
 _ENTRY_BYTES = 512
 """The memory for one subscriber's reference to an update."""
 
-_Message = TypeVar("_Message")
-
 
 @dataclass(slots=True)
 class SharedOutput:
@@ -37,8 +34,8 @@ class SharedOutput:
 
 
 @dataclass(slots=True)
-class _Entry(Generic[_Message]):
-    messages: Iterator[_Message]
+class _Entry[Message]:
+    messages: Iterator[Message]
     unsent_bytes: int
     position: int
     """The bytes that the port had encoded in total when this entry was added."""
@@ -57,10 +54,10 @@ class _QueueAge:
         return age_s
 
 
-class Backlog(Generic[_Message]):
+class Backlog[Message]:
     """One subscriber's unsent updates, in order. `measure` returns the size of a message."""
 
-    def __init__(self, output: SharedOutput, measure: Callable[[_Message], int]) -> None:
+    def __init__(self, output: SharedOutput, measure: Callable[[Message], int]) -> None:
         self.unsent_bytes = 0
         self.lost_s = 0
         """The seconds for which the subscriber has been falling behind. Above a limit, the subscriber is slow.
@@ -83,7 +80,7 @@ class Backlog(Generic[_Message]):
         self._age, self._socket_age = _QueueAge(), _QueueAge()
         self._output = output
         self._measure = measure
-        self._entries: deque[_Entry[_Message]] = deque()
+        self._entries: deque[_Entry[Message]] = deque()
         self._checked_bytes = 0
 
     def __bool__(self) -> bool:
@@ -99,7 +96,7 @@ class Backlog(Generic[_Message]):
         """Whether the subscriber is over MARKET_DATA_BACKLOG_BYTES behind. The caller must then clear the backlog."""
         return bool(self._entries) and self._output.end - self._entries[0].position > MARKET_DATA_BACKLOG_BYTES
 
-    def add(self, messages: Iterator[_Message], size: int) -> None:
+    def add(self, messages: Iterator[Message], size: int) -> None:
         """Append an update's messages, of about `size` bytes. The caller has added that size to `SharedOutput.end`."""
         # Add the entry's own memory to the shared count only if the entry has to wait behind others. Every subscriber's
         # lag is measured against that count. If the many subscribers that keep up added to it too, a subscriber that is
@@ -110,7 +107,7 @@ class Backlog(Generic[_Message]):
         self.unsent_bytes += size
         self.end += 1
 
-    def pop(self) -> _Message | None:
+    def pop(self) -> Message | None:
         """Remove and return the next message, if there is one."""
         while self._entries:
             entry = self._entries[0]

@@ -13,7 +13,6 @@ subscription gets its updates directly from the feed.
 import asyncio
 import time
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate
@@ -22,10 +21,8 @@ from exchange.runtime.times import MonotonicSeconds
 HEAVY_CLIENT_PERCENT = 25
 """The percentage of a port's subscriptions above which a client is heavy."""
 
-_Client = TypeVar("_Client")
 
-
-def find_heavy_clients(subscriptions: Mapping[_Client, int]) -> set[_Client]:
+def find_heavy_clients[Client](subscriptions: Mapping[Client, int]) -> set[Client]:
     """Return the heavy clients, given each client's number of subscriptions.
 
     If all clients are heavy, return none, because there is no other client to protect.

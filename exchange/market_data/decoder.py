@@ -7,7 +7,6 @@ price, and knows nothing of order types (decision 57).
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -104,16 +103,15 @@ _LOSS_REASON = "The venue has lost data, and has canceled all orders"
 
 _RestingOrder = tuple[str, Side, int, int]
 """Symbol, BUY or SELL, price and displayed quantity."""
-_Order = TypeVar("_Order")
 
 _BUY, _SELL = Side.BUY, Side.SELL  # looking up an enum member is slow
 
 
-class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
+class _PrivateState[Order](msgspec.Struct, array_like=True):
     """The decoder's state that is not public. `resting` is keyed by order position."""
 
     day: TradingDay = msgspec.field(default_factory=TradingDay)
-    resting: dict[int, _Order] = {}
+    resting: dict[int, Order] = {}
     last_day_end: UtcNs = 0
     """The time at which the previous trading day ended.
 

@@ -36,25 +36,25 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
     trades: int = 0
 
     @classmethod
-    def opened_at(cls, start: UtcNs, price: int) -> "Candle":
+    def opened_at(cls, start: UtcNs, price: int) -> Candle:
         """Return an empty candle whose first trade will be at `price`."""
         return cls(start, price, price, price, price)
 
     @classmethod
-    def of_trades(cls, trades: Sequence[PublicTrade]) -> "Candle":
+    def of_trades(cls, trades: Sequence[PublicTrade]) -> Candle:
         """Return the candle of one or more trades, which must have the same units. It starts at the first trade."""
         prices, volume = [trade.price for trade in trades], sum([trade.quantity for trade in trades])
         return cls(trades[0].time, prices[0], max(prices), min(prices), prices[-1], volume, len(trades))
 
     @classmethod
-    def merge(cls, start: UtcNs, parts: Sequence["Candle"]) -> "Candle":
+    def merge(cls, start: UtcNs, parts: Sequence[Candle]) -> Candle:
         """Return the candle of one or more consecutive periods."""
         high, low = max(part.high for part in parts), min(part.low for part in parts)
         volume, trades = sum(part.volume for part in parts), sum(part.trades for part in parts)
         return cls(start, parts[0].open, high, low, parts[-1].close, volume, trades)
 
     @classmethod
-    def unpack(cls, packed: PackedCandle) -> "Candle":
+    def unpack(cls, packed: PackedCandle) -> Candle:
         """Return a candle from its packed form in a record."""
         return cls(*map(int, packed))
 
@@ -63,7 +63,7 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
         first, high, low, last, volume = map(pack_notional, (self.open, self.high, self.low, self.close, self.volume))
         return self.start, first, high, low, last, volume, self.trades
 
-    def add(self, later: "Candle") -> None:
+    def add(self, later: Candle) -> None:
         """Extend the candle by the later trades of the same period, given as a candle."""
         self.high, self.low, self.close = max(self.high, later.high), min(self.low, later.low), later.close
         self.volume += later.volume

@@ -125,7 +125,7 @@ class InstrumentUpdate:
             self._previous_levels[side].setdefault(price, level)
         self.trades += trades
 
-    def merge(self, later: Sequence["InstrumentUpdate"]) -> "InstrumentUpdate":
+    def merge(self, later: Sequence[InstrumentUpdate]) -> InstrumentUpdate:
         """Return one update that combines this one with all `later` ones. The originals are not changed.
 
         If any of them has `is_new_instrument`, or if the units have changed, they cannot be combined. The result is

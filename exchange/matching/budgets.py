@@ -239,7 +239,7 @@ class Credit:
         )
 
     @classmethod
-    def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> "Credit":
+    def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> Credit:
         """Rebuild the result of `state`, without the reservations."""
         credit = cls(state.since, ids)
         for asset, saved in state.budgets.items():

@@ -11,7 +11,7 @@ participant's orders (architecture, sessions).
 
 from collections.abc import Iterable, Iterator, Mapping, Reversible
 from itertools import compress, islice, repeat
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -55,8 +55,6 @@ Changing this number changes the snapshot format.
 
 OrderGroup = tuple[str, str, int]
 """The session, symbol and side of an order. A mass request selects orders by these three fields."""
-
-_Entry = TypeVar("_Entry")
 
 
 class AmendedTotals(NamedTuple):
@@ -161,7 +159,7 @@ class Generation:
         self.terminal_records.update(zip(compress(positions, records), filter(None, records), strict=True))
 
 
-def _last(entries: Reversible[_Entry], count: int) -> list[_Entry]:
+def _last[Entry](entries: Reversible[Entry], count: int) -> list[Entry]:
     last = [*islice(reversed(entries), count)]
     last.reverse()
     return last

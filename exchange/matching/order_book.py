@@ -11,8 +11,6 @@ A price level is the sentinel node of its list, so the first and last orders nee
 are unlinked when they leave the book, because the matcher's process does not collect reference cycles.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice

@@ -2,16 +2,13 @@
 
 from collections.abc import Callable
 from functools import lru_cache
-from typing import TypeVar
 
 LARGE_ORDERS = 50_000
 """The number of live orders in a partition at which sharing starts. Below it, the saving is not worth the time."""
 _RECENT_VALUES = 16_384
 
-_Value = TypeVar("_Value")
 
-
-def create_sharer(prepare: Callable[[_Value], _Value] = lambda value: value) -> Callable[[_Value], _Value]:
+def create_sharer[Value](prepare: Callable[[Value], Value] = lambda value: value) -> Callable[[Value], Value]:
     """Return a function that interns immutable values, with a cache of the most recent ones.
 
     For a value that is not in the cache, the function caches and returns `prepare(value)`, which must equal the value.

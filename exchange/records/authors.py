@@ -37,7 +37,7 @@ class Author:
     name: str = ""
 
     @classmethod
-    def decode(cls, who: str) -> "Author":
+    def decode(cls, who: str) -> Author:
         """Parse a record's `who`, which is `ORIGIN` or `ORIGIN:NAME`. Ignore any comment after a space."""
         origin, _, name = remove_comment(who).partition(":")
         try:

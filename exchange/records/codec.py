@@ -4,7 +4,6 @@ The first field is the kind. Records have no floats: a decimal number is a scale
 """
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -22,7 +21,6 @@ MAX_PAYLOAD_BYTES = 65_536
 This also bounds every text field. The limit leaves room for a drop-copy scope with thousands of accounts.
 """
 
-_Record = TypeVar("_Record")
 
 DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """The exceptions that a typed decoder raises for a malformed payload."""
@@ -53,7 +51,7 @@ class Options(msgspec.Struct, frozen=True, gc=False, omit_defaults=True, forbid_
     """
 
 
-def try_decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record | None:
+def try_decode[Record](decoder: Callable[[bytes], Record], payload: bytes) -> Record | None:
     """Decode an untrusted payload. Return None if it is malformed or exceeds MAX_PAYLOAD_BYTES."""
     if len(payload) > MAX_PAYLOAD_BYTES:
         return None

@@ -50,7 +50,7 @@ class PartitionKind(Enum):
 
     @classmethod
     @lru_cache(maxsize=1024)  # cached, because each status poll looks up every partition many times
-    def of(cls, partition: str) -> "PartitionKind | None":
+    def of(cls, partition: str) -> PartitionKind | None:
         """Return the kind of a partition, or None if the name is invalid."""
         return next((kind for kind in cls if kind._pattern.fullmatch(partition)), None)
 

@@ -7,7 +7,7 @@ allowed. It appears in error messages and in OpenAPI documents.
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from itertools import islice
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin
 
 import msgspec
 from msgspec import Meta
@@ -65,9 +65,6 @@ class Table(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         return iter(())
 
 
-_Table = TypeVar("_Table", bound=Table)
-
-
 class Key(NamedTuple):
     """A field of a table. If the field holds another table, `nested` is that table's class."""
 
@@ -122,7 +119,7 @@ def _describe(part: Any) -> str | None:
     return part.description if isinstance(part, Meta) else None
 
 
-def read_table(model: type[_Table], values: Mapping[str, object]) -> _Table:
+def read_table[TableT: Table](model: type[TableT], values: Mapping[str, object]) -> TableT:
     """Build a table from untrusted values. Raises InvalidKeysError with the keys that are unknown, missing or invalid.
 
     The table's `find_problems` runs only if each key is valid on its own.
@@ -149,7 +146,7 @@ def _read_keys(model: type[Table], values: Mapping[str, object], is_partial: boo
             value = _read_value(key, given)
         except InvalidKeysError as error:
             problems += (Problem(f"{name}.{problem.key}", problem.message) for problem in error.problems)
-        except (msgspec.ValidationError, UnicodeError):
+        except msgspec.ValidationError, UnicodeError:
             problems.append(not_allowed(name, _find_culprit(key, given), key.allowed))
         else:
             # Leave out a value that equals the default, so that the table gets the default object itself. msgspec omits
@@ -210,7 +207,7 @@ def _parse_cell(key: Key, text: str) -> object:
     value = text.split() if key.is_list else text
     try:
         return msgspec.convert(value, key.annotation, strict=False)
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         return value  # return the invalid value unconverted, so that `read_table` reports it
 
 
@@ -240,7 +237,7 @@ def _find_culprit(key: Key, value: object) -> object:
 def _is_valid(key: Key, value: object) -> bool:
     try:
         _read_value(key, value)
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         return False
     return True
 

@@ -77,11 +77,11 @@ class Scope:
     sessions: frozenset[OwnedName] = frozenset()
 
     @classmethod
-    def of(cls, record: SessionSet) -> "Scope":
+    def of(cls, record: SessionSet) -> Scope:
         """Return the scope of a drop-copy session. If its settings list nothing, the scope is the session's owner."""
         session = record.session
-        accounts = frozenset(map(OwnedName, session.scope_accounts, record.account_owners))
-        sessions = frozenset(map(OwnedName, session.scope_sessions, record.session_owners))
+        accounts = frozenset(map(OwnedName, session.scope_accounts, record.account_owners, strict=True))
+        sessions = frozenset(map(OwnedName, session.scope_sessions, record.session_owners, strict=True))
         default = () if accounts or sessions else (session.participant,)
         return cls(frozenset(session.scope_participants or default), accounts, sessions)
 

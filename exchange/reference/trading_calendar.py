@@ -58,7 +58,7 @@ class DayRule(NamedTuple):
         """Return the end of a day that is not `carried`."""
         return self.zone.to_utc(day * DAY_S + (self.time_of_day or DAY_S)) * SECOND_NS
 
-    def apply(self, record: CalendarSet, now: UtcNs) -> "DayRule":
+    def apply(self, record: CalendarSet, now: UtcNs) -> DayRule:
         """Return the rule that applies after a calendar record, which was sequenced at `now`.
 
         The day in progress keeps its date, so that no date ends twice. That day ends at the new time of day on its

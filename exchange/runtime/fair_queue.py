@@ -9,13 +9,9 @@ import sys
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from exchange.runtime.pacer import Pacer
 from exchange.runtime.times import MonotonicNs
-
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 
 
 class FairQueue:
@@ -105,9 +101,9 @@ class PacedQueue:
         async with self._queue.take_turn(holder), self._pacer.take_turn(max_charge_ns=max_charge_ns):
             yield
 
-    async def map_slices(
-        self, holder: str, work: Callable[[list[_Item]], _Result], items: Collection[_Item], size: int
-    ) -> list[_Result]:
+    async def map_slices[Item, Result](
+        self, holder: str, work: Callable[[list[Item]], Result], items: Collection[Item], size: int
+    ) -> list[Result]:
         """Return the result of `work` for each slice of `size` items. Other tasks run between the slices.
 
         If all items fit in one slice, `work` runs at once, without a turn. Otherwise the call first waits for the

@@ -79,7 +79,7 @@ def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
     """
     try:
         names = os.listdir(directory)  # noqa: PTH208 - strings sort and match many times faster than Path objects
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     return [directory / name for name in sorted(fnmatch.filter(names, pattern))]
 

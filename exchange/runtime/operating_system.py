@@ -138,8 +138,8 @@ async def listen_unix(protocol_factory: Callable[[], asyncio.Protocol], path: Pa
     with ExitStack() as stack:
         address = stack.enter_context(unix_address(path))
         server = await asyncio.get_running_loop().create_unix_server(protocol_factory, address)
-        # Keep the directory's alias for as long as the server exists. Since Python 3.13, a server unlinks its socket
-        # file when it closes, and it finds the file through this alias.
+        # Keep the directory's alias for as long as the server exists. A server unlinks its socket file when it closes,
+        # and it finds the file through this alias.
         weakref.finalize(server, stack.pop_all().close)
     path.chmod(0o600)
     return server
@@ -288,7 +288,7 @@ def _watch_parent(parent: int) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-async def wait_for_exit(child: "subprocess.Popen[bytes]") -> int:
+async def wait_for_exit(child: subprocess.Popen[bytes]) -> int:
     """Wait for a child to exit. Return its exit code, or the negated number of the signal that killed it."""
     try:
         watched = open_pidfd(child.pid) if USES_LINUX_CALLS else None

@@ -63,7 +63,7 @@ class Pacer:
                 self._owed_ns += self._pause_for(elapsed if max_charge_ns is None else min(elapsed, max_charge_ns))
 
     @types.coroutine
-    def meter(self, work: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
+    def meter(self, work: Coroutine[Any, Any, None]) -> Generator[Any]:
         """Run `work`, and charge the time for which it occupies the event loop. Time spent in awaits is not charged."""
         thrown: list[BaseException] = []
         while True:

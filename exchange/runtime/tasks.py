@@ -10,7 +10,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from exchange.runtime.reasons import reason_of
 
@@ -25,7 +25,6 @@ It lets the event loop read its sockets once more, in case the loop was blocked 
 """
 _IS_FATAL = "is_fatal"
 """The key that `fail_process` adds to an exception's context, to tell the loop's handler that the process must exit."""
-_Result = TypeVar("_Result")
 
 OnFailure = Callable[[Exception], object]
 """A callback for a task's exception. It must report the exception, or pass it to code that does."""
@@ -42,7 +41,7 @@ def fail_process(error: Exception) -> None:
     asyncio.get_running_loop().call_exception_handler(context)
 
 
-def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_process) -> asyncio.Task[_Result]:
+def spawn[Result](work: Coroutine[Any, Any, Result], on_failure: OnFailure = fail_process) -> asyncio.Task[Result]:
     """Start a task whose result is not awaited. If the task raises an exception, it is passed to `on_failure`.
 
     The caller must keep a reference to the task, because the event loop keeps only a weak one.
@@ -52,7 +51,7 @@ def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure = fail_proce
     return task
 
 
-def start_awaited(work: Awaitable[_Result]) -> asyncio.Future[_Result]:
+def start_awaited[Result](work: Awaitable[Result]) -> asyncio.Future[Result]:
     """Start a task that the caller will await at once, or cancel.
 
     Nothing else reports the task's exception. If the caller might not await the task, use `spawn`.
@@ -70,9 +69,9 @@ def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
         error = future.exception()
     except asyncio.CancelledError:
         # Let `exception()` raise for a cancelled task, instead of checking `cancelled()` first. Raising makes the task
-        # drop its CancelledError, and the traceback with it. Since Python 3.14, that traceback can refer back to the
-        # task through the frames of `asyncio.wait`. This reference cycle would leak in the many processes that disable
-        # garbage collection.
+        # drop its CancelledError, and the traceback with it. That traceback can refer back to the task through the
+        # frames of `asyncio.wait`. This reference cycle would leak in the many processes that disable garbage
+        # collection.
         return
     if isinstance(error, Exception):
         on_failure(error)

@@ -4,10 +4,11 @@ The type of a point in time gives its clock and its unit. A duration is a plain 
 such as `timeout_ms`.
 
 mypy checks the NewTypes. Times that result from arithmetic, such as deadlines, are only aliases of `int`. As NewTypes,
-they would need a conversion after every addition, and that is a function call at run time.
+they would need a conversion after every addition, and that is a function call at run time. The aliases are
+plain assignments instead of `type` statements, so that code which inspects a record's fields finds `int` itself.
 """
 
-from typing import NewType, TypeAlias
+from typing import NewType
 
 import msgspec
 
@@ -17,22 +18,22 @@ SECOND_NS = 1_000_000_000
 DAY_S = 86_400
 DAY_NS = DAY_S * SECOND_NS
 
-UtcNs: TypeAlias = int
+UtcNs = int
 """Nanoseconds since 1970-01-01 UTC, by a system clock or in venue time. Either can be set back."""
 
 LogTimeNs = NewType("LogTimeNs", UtcNs)
 """A UtcNs that the log stores with a record: an event time or a sequencing time."""
 
-UtcSeconds: TypeAlias = int
+UtcSeconds = int
 """Whole seconds since 1970-01-01 UTC."""
 
 MonotonicNs = NewType("MonotonicNs", int)
 """Nanoseconds on the monotonic clock, which never jumps. Its origin is arbitrary, so a value must not be stored."""
 
-DeadlineNs: TypeAlias = int
+DeadlineNs = int
 """A MonotonicNs plus a duration: the time at which a timer is due."""
 
-MonotonicSeconds: TypeAlias = float
+MonotonicSeconds = float
 """Seconds on the monotonic clock, as `time.monotonic()` and the event loop return them."""
 
 

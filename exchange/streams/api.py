@@ -13,7 +13,7 @@ An engine may add streams of its own to a partition, so readers must ignore stre
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from enum import Enum, StrEnum, auto
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -23,7 +23,6 @@ from exchange.runtime.times import LogTimeNs, MonotonicSeconds
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""
 _RETRY_S = 0.02
-_Result = TypeVar("_Result")
 
 
 # --- read levels: how durable a record must be before a reader receives it (architecture, vocabulary)
@@ -85,7 +84,7 @@ class ReadRun(msgspec.Struct, frozen=True, gc=False):
     sequencing_time: LogTimeNs
     payloads: list[bytes]
 
-    def slice(self, start: int, stop: int | None = None) -> "ReadRun":
+    def slice(self, start: int, stop: int | None = None) -> ReadRun:
         """Return the part of the run that has `payloads[start:stop]`."""
         position, first = Position(self.position + start), StreamPosition(self.first + start)
         return ReadRun(self.stream, position, first, self.event_time, self.sequencing_time, self.payloads[start:stop])
@@ -309,7 +308,7 @@ class ExclusivePublication(Publication, Protocol):
     on_lost: Callable[[], None] | None
     on_wanted: Callable[[], None] | None
     """Called when another process has claimed the stream with `is_wanted`, and that claim was rejected."""
-    on_resumed: "Callable[[ExclusivePublication], None] | None"
+    on_resumed: Callable[[ExclusivePublication], None] | None
     """Called after a reconnect, with this publication as its argument.
 
     The callback must not keep its own reference to the publication, because that would be a reference cycle.
@@ -527,7 +526,7 @@ class StreamClient(Protocol):
         """Return a partition's current epoch, or None while disconnected."""
 
 
-async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Result:
+async def retry_until_connected[Result](call: Callable[[], Awaitable[Result]]) -> Result:
     """Return the result of a request, retrying for as long as the engine is unreachable."""
     while True:
         try:

@@ -45,7 +45,7 @@ class MoveNote(msgspec.Struct, frozen=True):
     verified: dict[str, End] | None = None
     earlier_ids: tuple[str, ...] = ()
 
-    def completes(self, retirement: "MoveNote") -> bool:
+    def completes(self, retirement: MoveNote) -> bool:
         """Return whether `retirement`, the note of a retired source, refers to the copy that has this note.
 
         An earlier ID counts too, because two attempts to retire the source may have overlapped.

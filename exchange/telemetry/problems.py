@@ -100,7 +100,7 @@ class Finding(Struct, frozen=True):
     age_s: float = 0.0
 
     @classmethod
-    def from_fault(cls, name: str, code: Code, text: str) -> "Finding":
+    def from_fault(cls, name: str, code: Code, text: str) -> Finding:
         """Return a finding with one problem, which breaks only the condition CURRENT.
 
         Use this for a fault that is not about a connection or a lag, such as a damaged log.

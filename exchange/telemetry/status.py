@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import StrEnum
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -824,10 +823,9 @@ class HostStatus(ProcessStatus, tag="host"):
 
 StatusDocument = HostStatus | NodeStatus
 """What a status socket serves."""
-_Kind = TypeVar("_Kind", bound=ProcessStatus)
 
 
-def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]:
+def select_parts[Kind: ProcessStatus](status: ProcessStatus | None, kind: type[Kind]) -> list[Kind]:
     """Return the parts of `status` that have the type `kind`.
 
     If `status` itself has that type, it is the only part. Otherwise the parts are taken from a host's services.
@@ -838,7 +836,7 @@ def select_parts(status: ProcessStatus | None, kind: type[_Kind]) -> list[_Kind]
     return [service for service in services if isinstance(service, kind)]
 
 
-def find_part(status: ProcessStatus | None, kind: type[_Kind]) -> _Kind | None:
+def find_part[Kind: ProcessStatus](status: ProcessStatus | None, kind: type[Kind]) -> Kind | None:
     """Return the first of `select_parts`, or None."""
     # The monitor calls this function hundreds of times a second, so avoid the list that `select_parts` would build.
     if isinstance(status, kind):

@@ -90,7 +90,7 @@ async def fetch_record(status_path: Path, interrupt: RecordInProgress | None = N
     try:
         reply = await read_status(locate_record_socket(status_path), RECORD_TIMEOUT_S, msgspec.json.encode(interrupt))
         return msgspec.json.decode(reply, type=RecordInProgress)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

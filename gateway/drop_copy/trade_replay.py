@@ -20,7 +20,7 @@ of the index.
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Mapping, Sequence
 from types import MappingProxyType
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import TapeRecord
@@ -83,30 +83,28 @@ class RemovedDuringReplayError(Exception):
     """Retention removed records after the replay had located them."""
 
 
-_Result = TypeVar("_Result")
-_Output = TypeVar("_Output")
-Steps = Generator[ReadRequest, Sequence[bytes] | None, _Result]
+type Steps[Result] = Generator[ReadRequest, Sequence[bytes] | None, Result]
 """A generator that yields read requests and receives the records, or None if they were removed."""
 
 
-class HistoryReplay(ABC, Generic[_Output]):
+class HistoryReplay[Output](ABC):
     """Responds to a request for history from the user streams, one read at a time."""
 
     def __init__(self) -> None:
         self.next_read: ReadRequest | None = None
         """The next read to perform. None before `start` and after the replay has finished."""
-        self._output: list[_Output] = []
+        self._output: list[Output] = []
         self._steps = self._run()
 
-    def start(self) -> list[_Output]:
+    def start(self) -> list[Output]:
         """Start the replay. Return the whole response if it needs no reads, and otherwise nothing."""
         return self._advance(None)
 
-    def on_records(self, payloads: Sequence[bytes] | None) -> list[_Output]:
+    def on_records(self, payloads: Sequence[bytes] | None) -> list[Output]:
         """Process the result of `next_read`: one or more records, or None if removed. Return the output to send."""
         return self._advance(payloads)
 
-    def _advance(self, payloads: Sequence[bytes] | None) -> list[_Output]:
+    def _advance(self, payloads: Sequence[bytes] | None) -> list[Output]:
         try:
             self.next_read = self._steps.send(payloads)
         except StopIteration:
@@ -122,7 +120,7 @@ class HistoryReplay(ABC, Generic[_Output]):
     def _matches(self, stream: str, record: UserStreamPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
 
-    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
+    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:  # noqa: B027
         """Handle a record that does not match, during the counting pass. By default it is ignored."""
 
     def _is_after(self, record: UserStreamPayload) -> bool:

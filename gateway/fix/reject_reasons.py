@@ -36,7 +36,7 @@ class RejectCode(Enum):
         self.sentence = sentence
         self.remedy = remedy
 
-    def format(self, *values: object, detail: str = "") -> "Reason":
+    def format(self, *values: object, detail: str = "") -> Reason:
         """Return a reason whose text is `CODE: sentence (detail)`, with `values` substituted into the sentence."""
         return Reason(self, format_reject_text(self.name, self.sentence.format(*values), detail))
 

@@ -194,7 +194,7 @@ class MarketDataApplication:
             handler.schedule_pending()
         return began_s
 
-    def _shuffle_handlers(self) -> list["MarketDataHandler"]:
+    def _shuffle_handlers(self) -> list[MarketDataHandler]:
         """Return the handlers in a random order, so that no session always learns of a trade first."""
         handlers = list(self.handlers.values())
         random.shuffle(handlers)

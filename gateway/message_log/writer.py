@@ -91,7 +91,7 @@ class MessageLog:
         self._writing: asyncio.Task[None] | None = None
         self._next_warning: DeadlineNs = 0
 
-    def open_connection(self, peer: str) -> "ConnectionLog":
+    def open_connection(self, peer: str) -> ConnectionLog:
         """Return the log of a new connection from the address `peer`."""
         return ConnectionLog(self, next(self._connection_ids), peer)
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from exchange.record_text import fee_text, find_fee_currency, price_text, quantity_text, shortest_text
 from exchange.records.trading.entities import Units
@@ -29,19 +29,17 @@ _ECHOED_TERM: Final = re.compile(rb"\x01(%b)=" % b"|".join(ECHOED_TERMS))
 _CACHE_SIZE: Final = 16_384
 _SharedAttributes = tuple[str | None, str, int, int, int, OrderOptions | None]
 """The account, symbol, side, order type, time in force and options of an order."""
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 
 
-class _Cache(dict[_Key, _Value]):
+class _Cache[Key, Value](dict[Key, Value]):
     """A cache that is populated on demand and cleared when full. A hit runs no Python code."""
 
-    def __init__(self, make: Callable[[_Key], _Value], capacity: int = _CACHE_SIZE) -> None:
+    def __init__(self, make: Callable[[Key], Value], capacity: int = _CACHE_SIZE) -> None:
         super().__init__()
         self._make = make
         self._capacity = capacity
 
-    def __missing__(self, key: _Key) -> _Value:
+    def __missing__(self, key: Key) -> Value:
         if len(self) >= self._capacity:
             self.clear()
         value = self[key] = self._make(key)

@@ -33,7 +33,7 @@ class DisconnectSettings:
     good_till_cancel: bool = False
     always: bool = False
 
-    def at_logon(self, fields: Fields) -> "DisconnectSettings":
+    def at_logon(self, fields: Fields) -> DisconnectSettings:
         """Return the settings for one connection. CancelOnDisconnect(8013) in the Logon overrides `cancels`."""
         choice = fields.get(Tag.CANCEL_ON_DISCONNECT)
         return self if choice is None else replace(self, cancels=choice == b"Y")

@@ -11,7 +11,7 @@ afterwards.
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -34,7 +34,6 @@ from gateway.messages.dictionary.inbound import OPTION_TAGS, ZERO
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384
-_Value = TypeVar("_Value", bound=int)
 
 
 class InvalidTermError(Exception):
@@ -46,14 +45,14 @@ class InvalidTermError(Exception):
         self.detail = b"; ".join(filter(None, (value[:MAX_ECHO_BYTES], explanation))).decode("latin-1")
 
 
-class SupportedValues(dict[bytes, _Value]):
+class SupportedValues[Value: int](dict[bytes, Value]):
     """Maps a field's supported FIX values to the values in records. An unsupported value raises InvalidTermError."""
 
-    def __init__(self, reject_reason: RejectReason, values: Mapping[bytes, _Value]) -> None:
+    def __init__(self, reject_reason: RejectReason, values: Mapping[bytes, Value]) -> None:
         super().__init__(values)
         self._reject_reason = reject_reason
 
-    def __missing__(self, text: bytes) -> _Value:
+    def __missing__(self, text: bytes) -> Value:
         raise InvalidTermError(self._reject_reason, text, b"allowed: " + b", ".join(self))
 
 

@@ -41,7 +41,7 @@ class SavedState(msgspec.Struct, array_like=True):
     as_of: tuple[int, int] = (0, 0)
 
     @classmethod
-    def decode(cls, state: bytes) -> "SavedState":
+    def decode(cls, state: bytes) -> SavedState:
         """Decode the state. It is empty for a new session."""
         return msgspec.msgpack.decode(state, type=cls) if state else cls()
 

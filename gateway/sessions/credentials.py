@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from hashlib import sha256
 from ipaddress import IPv6Address, ip_address, ip_network
-from typing import TypeVar
 
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
@@ -43,7 +42,6 @@ _MAX_PASSES = 10
 _MAX_LANES = 16
 _MIN_LANE_KIB = 8
 _NICE = 10
-_Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
 """The most password checks that run at once at each thread priority. Further Logons are queued."""
 PRIORITY_GUESSES = 30
@@ -145,7 +143,7 @@ class HashingPool:
         self.pending = 0
         """The number of hashes that are running or queued."""
 
-    async def run(self, site: str | int, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
+    async def run[Outcome](self, site: str | int, work: Callable[..., Outcome], *arguments: str | bytes) -> Outcome:
         """Run `work` in a thread, and return its result.
 
         A run at normal priority is charged to the address `site`. The charge is refunded if the result is True, which
@@ -282,7 +280,7 @@ def verify_password(password_hash: str, password: bytes) -> bool:
     """Return whether a password has this hash. This takes tens of milliseconds."""
     try:
         return _hasher.verify(password_hash, password)
-    except (VerificationError, InvalidHashError):
+    except VerificationError, InvalidHashError:
         return False
 
 

@@ -145,7 +145,7 @@ class JournalState:
     """
 
     @classmethod
-    def of(cls, state: SessionState) -> "JournalState":
+    def of(cls, state: SessionState) -> JournalState:
         """Create the state from a record, sharing its dictionaries."""
         return cls(
             sequence_index=state.sequence_index,

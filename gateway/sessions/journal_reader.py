@@ -119,7 +119,7 @@ async def read_numbers(client: StreamClient, session: Session, end: int) -> tupl
 
 async def read_runs_from(
     client: StreamClient, session: str, end: int, sequence_index: int, number: int
-) -> AsyncGenerator[SentRun, None]:
+) -> AsyncGenerator[SentRun]:
     """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`.
 
     A MissingRun stands in for the messages whose journal records are removed or lost.

@@ -194,7 +194,7 @@ class Replayer:
 
     async def _messages_of(
         self, runs: AsyncIterator[SentRun], request: ResendRange
-    ) -> AsyncGenerator[tuple[WireFormat | None, tuple[int, int, bytes, bytes]], None]:
+    ) -> AsyncGenerator[tuple[WireFormat | None, tuple[int, int, bytes, bytes]]]:
         """Yield (wire format, (MsgSeqNum, original sending time, MsgType, body)) for each message to resend.
 
         A range of removed messages is replaced by one News with the range's first sequence number. Its wire format is

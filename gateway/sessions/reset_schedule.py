@@ -24,7 +24,7 @@ class ResetSchedule(NamedTuple):
     zone: ZoneInfo
 
     @classmethod
-    def parse(cls, text: str) -> "ResetSchedule":
+    def parse(cls, text: str) -> ResetSchedule:
         """Parse a schedule. Raises ValueError with a description of the allowed values."""
         if not re.fullmatch(_PATTERN, text):
             raise ValueError(RESET_SCHEDULE_TEXT)

@@ -8,9 +8,6 @@ import errno
 import os
 from collections.abc import Iterator
 from ipaddress import IPv6Address
-from typing import Generic, TypeVar
-
-_Connection = TypeVar("_Connection")
 
 _SPARE_DESCRIPTORS = 8
 """The number of file descriptors to keep free for new connections, the status socket and reconnects to sequencers."""
@@ -31,20 +28,20 @@ def site_of(address: str) -> str | int:
     return address if peer.ipv4_mapped is not None else int(peer) >> 64
 
 
-class ConnectionsByAddress(Generic[_Connection]):
+class ConnectionsByAddress[Connection]:
     """Connections that may be evicted, by source address (for IPv6, by /64), oldest first."""
 
     def __init__(self) -> None:
-        self._by_site: dict[str | int, dict[_Connection, None]] = {}
-        self._sites: dict[_Connection, str | int] = {}
+        self._by_site: dict[str | int, dict[Connection, None]] = {}
+        self._sites: dict[Connection, str | int] = {}
 
     def __len__(self) -> int:
         return len(self._sites)
 
-    def __iter__(self) -> Iterator[_Connection]:
+    def __iter__(self) -> Iterator[Connection]:
         return iter(self._sites)
 
-    def add(self, connection: _Connection, address: str) -> None:
+    def add(self, connection: Connection, address: str) -> None:
         """Register a connection as the newest of its address."""
         site = self._sites[connection] = site_of(address)
         self._by_site.setdefault(site, {})[connection] = None
@@ -57,7 +54,7 @@ class ConnectionsByAddress(Generic[_Connection]):
         """Return the number of connections of the address that has the most."""
         return max(map(len, self._by_site.values()), default=0)
 
-    def discard(self, connection: _Connection) -> bool:
+    def discard(self, connection: Connection) -> bool:
         """Remove a connection, and return whether it was registered."""
         site = self._sites.pop(connection, None)
         if site is None:
@@ -67,11 +64,11 @@ class ConnectionsByAddress(Generic[_Connection]):
             del self._by_site[site]
         return True
 
-    def next_to_evict(self) -> _Connection:
+    def next_to_evict(self) -> Connection:
         """Return the oldest connection of the address that has the most. Raises ValueError if there is none."""
         return next(iter(max(self._by_site.values(), key=len)))
 
-    def find_newest_of_most(self) -> _Connection:
+    def find_newest_of_most(self) -> Connection:
         """Return the newest connection of the address that has the most. Raises ValueError if there is none."""
         return next(reversed(max(self._by_site.values(), key=len)))
 

@@ -109,13 +109,13 @@ class ConnectionHandler(Protocol):
 class ConnectionOwner(Protocol):
     """Admits and tracks the connections of a port."""
 
-    def admit(self, connection: "FixConnection", transport: asyncio.BaseTransport) -> bool:
+    def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead."""
 
-    def authenticated(self, connection: "FixConnection") -> None:
+    def authenticated(self, connection: FixConnection) -> None:
         """Exempt a connection from eviction."""
 
-    def disconnected(self, connection: "FixConnection") -> None:
+    def disconnected(self, connection: FixConnection) -> None:
         """Unregister a closed connection."""
 
 

@@ -44,7 +44,7 @@ class Tunnels:
         """Return whether the service at `subject` confirms that it has a tunnel with this key."""
         try:
             return await self.relay.request(subject, key + _DATA, TUNNEL_TIMEOUT_S) == _TAKEN
-        except (ConnectionError, MessageTooLargeError):
+        except ConnectionError, MessageTooLargeError:
             return False
 
     async def close(self) -> None:
@@ -92,7 +92,7 @@ class Tunnel(asyncio.Transport):
             self._protocol.data_received(data)
         return _TAKEN
 
-    def write(self, data: "bytes | bytearray | memoryview[Any]") -> None:
+    def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         if self._is_closing or self._protocol is None or not data:
             return
         self._output += data
@@ -163,7 +163,7 @@ class Tunnel(asyncio.Transport):
     async def _request(self, message: bytes) -> bytes:
         try:
             return await self._tunnels.relay.request(self._peer, self._key + message, TUNNEL_TIMEOUT_S)
-        except (ConnectionError, MessageTooLargeError):
+        except ConnectionError, MessageTooLargeError:
             return _UNKNOWN
 
     def _end(self) -> None:

@@ -25,7 +25,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from exchange.runtime.times import SECOND_NS, MonotonicNs
@@ -74,7 +74,6 @@ turn in that second.
 _LINE_NS = 10 * SECOND_NS
 
 log = logger()
-_Result = TypeVar("_Result")
 
 
 class _Entrant:
@@ -86,10 +85,7 @@ class _Entrant:
     place = 0
 
 
-_Waiting = TypeVar("_Waiting", bound=_Entrant)
-
-
-class _CpuQueue(Generic[_Waiting]):
+class _CpuQueue[Waiting: _Entrant]:
     """A queue that serves the entrant with the lowest `place` first (start-time fair queueing).
 
     While an entrant is idle, its place stays the same, and the places of the busy entrants grow. So the idle entrant
@@ -97,7 +93,7 @@ class _CpuQueue(Generic[_Waiting]):
     """
 
     def __init__(self) -> None:
-        self._waiting: dict[int, _Waiting] = {}
+        self._waiting: dict[int, Waiting] = {}
         self._heap: list[tuple[int, int]] = []
         self._tickets = itertools.count()
         self._fair_place = _HEAD_START_NS
@@ -106,20 +102,20 @@ class _CpuQueue(Generic[_Waiting]):
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def catch_up(self, entrant: _Waiting) -> None:
+    def catch_up(self, entrant: Waiting) -> None:
         """Cap an entrant's head start at _HEAD_START_NS, however long the entrant has been idle."""
         if entrant.place < (earliest := self._fair_place - _HEAD_START_NS):
             entrant.place = earliest
 
-    def fall_in(self, entrant: _Waiting) -> None:
+    def fall_in(self, entrant: Waiting) -> None:
         """Remove an entrant's head start, so that it queues with the busy entrants."""
         entrant.place = max(entrant.place, self._fair_place)
 
-    def move(self, entrant: _Waiting, other: "_CpuQueue[_Waiting]") -> None:
+    def move(self, entrant: Waiting, other: _CpuQueue[Waiting]) -> None:
         """Convert an entrant's place for use in the queue `other`, keeping its distance from the fair place."""
         entrant.place += other._fair_place - self._fair_place
 
-    def add(self, entrant: _Waiting) -> int:
+    def add(self, entrant: Waiting) -> int:
         ticket = next(self._tickets)
         self._waiting[ticket] = entrant
         heapq.heappush(self._heap, (entrant.place, ticket))
@@ -130,14 +126,14 @@ class _CpuQueue(Generic[_Waiting]):
         if len(self._heap) > 2 * len(self._waiting):
             self._heap = sorted(each for each in self._heap if each[1] in self._waiting)
 
-    def pop(self) -> _Waiting:
+    def pop(self) -> Waiting:
         while True:
             place, ticket = heapq.heappop(self._heap)
             if ticket in self._waiting:
                 self._fair_place = max(self._fair_place, place)
                 return self._waiting.pop(ticket)
 
-    def charge(self, entrant: _Waiting, cost_ns: int) -> None:
+    def charge(self, entrant: Waiting, cost_ns: int) -> None:
         entrant.place += cost_ns
         if self._waiting:
             # Advance the fair place. New entrants start just ahead of it, so if it stood still, an endless flood of
@@ -154,7 +150,7 @@ class Peer(_Entrant):
     `waiting` holds its connections that wait for a turn.
     """
 
-    def __init__(self, lane: "Lane", name: str) -> None:
+    def __init__(self, lane: Lane, name: str) -> None:
         self.lane = lane
         self.name = name
         self.waiting: _CpuQueue[Share] = _CpuQueue()
@@ -168,7 +164,7 @@ class Lane:
     Unix socket. The lane's creator can pause it with `find_pause_ns`, which returns how long to pause, or 0.
     """
 
-    def __init__(self, turns: "Turns", port: int | None, find_pause_ns: Callable[[], int] | None = None) -> None:
+    def __init__(self, turns: Turns, port: int | None, find_pause_ns: Callable[[], int] | None = None) -> None:
         self._find_pause_ns = find_pause_ns
         self.turns = turns
         self.port = port
@@ -423,11 +419,11 @@ class Share(_Entrant):
         """Note that a delayed step runs, or has been cancelled."""
         self._delayed_steps -= 1
 
-    def meter(self, work: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
+    def meter[Result](self, work: Coroutine[Any, Any, Result]) -> Coroutine[Any, Any, Result]:
         """Wrap a coroutine, so that each of its steps is charged to this connection and waits for a turn if needed."""
         return _Metered(work, self)
 
-    def measure(self, work: Callable[..., _Result], *arguments: object) -> _Result:
+    def measure[Result](self, work: Callable[..., Result], *arguments: object) -> Result:
         """Call `work` and charge its time. A nested call charges nothing, because the outer call includes its time."""
         turns = self._turns
         if turns.is_measuring:
@@ -520,19 +516,19 @@ class Share(_Entrant):
             self._ticket = None
 
 
-class _Metered(Coroutine[Any, Any, _Result]):
+class _Metered[Result](Coroutine[Any, Any, Result]):
     """A coroutine whose steps are charged to a connection. A step waits for a turn if the credit is used up.
 
     An exception that is thrown into the coroutine, such as a cancellation or a timeout, never waits.
     """
 
-    def __init__(self, work: Coroutine[Any, Any, _Result], share: Share) -> None:
+    def __init__(self, work: Coroutine[Any, Any, Result], share: Share) -> None:
         self._work = work
         self._share = share
         self._is_delayed = False
 
-    def __await__(self) -> Generator[Any, Any, _Result]:
-        return cast(Generator[Any, Any, _Result], self)
+    def __await__(self) -> Generator[Any, Any, Result]:
+        return cast(Generator[Any, Any, Result], self)
 
     def __next__(self) -> Any:
         return self.send(None)

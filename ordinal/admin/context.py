@@ -5,7 +5,6 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from exchange.hosting.polling import StatusPoller, poll_statuses
 from exchange.records.partitions import COMMAND
@@ -26,8 +25,6 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
-
-_Result = TypeVar("_Result")
 
 
 class BySymbol(Request, frozen=True):
@@ -114,7 +111,7 @@ class Context:
         async with self.share_reader(COMMAND) as peer:
             return await self.writer.log.update(peer)
 
-    async def run_hash(self, function: Callable[..., _Result], *arguments: object) -> _Result:
+    async def run_hash[Result](self, function: Callable[..., Result], *arguments: object) -> Result:
         """Call a function that hashes passwords in a thread, once it is the author's turn."""
         async with self.hashing.take_turn(self.who):
             return await asyncio.to_thread(function, *arguments)

@@ -174,7 +174,7 @@ async def _digest(context: Context, call: AdminCall) -> str:
     """
     try:
         body = msgspec.json.encode(msgspec.json.decode(call.body or b"{}"), order="sorted")
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         body = call.body  # the route rejects it
     request = ascii((call.path, sorted(call.parameters.items()))).encode() + body
     # Only these requests hash their method. All others must keep the digests that release 1.0 has stored.

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 from exchange.records.positions import Epoch
 from ordinal.admin.operator_peer import OperatorPeer
@@ -10,15 +9,13 @@ from ordinal.admin.operator_peer import OperatorPeer
 _SLICE_RECORDS = 1_000
 """The most records to apply before yielding to the event loop, which may carry orders (decision 176)."""
 
-_State = TypeVar("_State")
 
-
-class StreamSummary(Generic[_State]):
+class StreamSummary[State]:
     """The `state` that results from the first `end` records of a stream. `create` returns the initial state."""
 
     _slice_records: int | None = _SLICE_RECORDS
 
-    def __init__(self, partition: str, stream: str, create: Callable[[], _State]) -> None:
+    def __init__(self, partition: str, stream: str, create: Callable[[], State]) -> None:
         self.state = create()
         self.end = 0
         self._partition = partition
@@ -26,7 +23,7 @@ class StreamSummary(Generic[_State]):
         self._create = create
         self._epoch: Epoch | None = None
 
-    async def update(self, peer: OperatorPeer) -> _State:
+    async def update(self, peer: OperatorPeer) -> State:
         """Read the new records, and return `state`. Raises UnreachableError. Several tasks may call this at once."""
         while True:
             first = self.end
@@ -44,7 +41,7 @@ class StreamSummary(Generic[_State]):
                     return state
                 await asyncio.sleep(0)
 
-    def extend(self, payloads: Iterable[bytes]) -> _State:
+    def extend(self, payloads: Iterable[bytes]) -> State:
         """Apply the next records, which the caller has read from a history, and return `state`."""
         for payload in payloads:
             self._apply(payload)

@@ -77,7 +77,7 @@ class ApiError(Exception):
         self.message = message
         self.outcome = outcome
 
-    def __reduce__(self) -> tuple[type["ApiError"], tuple[str, str, Any]]:
+    def __reduce__(self) -> tuple[type[ApiError], tuple[str, str, Any]]:
         """Let the error be pickled, to pass from one process to another."""
         return type(self), (self.code, self.message, self.outcome)
 

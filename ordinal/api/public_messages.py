@@ -1,6 +1,6 @@
 """The JSON of the public API. Docstrings and annotations appear in the OpenAPI document."""
 
-from typing import Annotated, Generic, Literal, TypeVar
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -37,9 +37,6 @@ Cursor = Annotated[
 ]
 PAGE_ROWS = 10_000
 """The largest `limit` of trades or candles."""
-
-_Number = TypeVar("_Number")
-_Time = TypeVar("_Time")
 
 
 class Level(Response, frozen=True):
@@ -166,13 +163,13 @@ class Book(Response, frozen=True):
     auction_end: AuctionEnd | None = None
 
 
-class TradeFields(Response, Generic[_Number, _Time], frozen=True):
+class TradeFields[Number, TimeT](Response, frozen=True):
     """The fields of a trade. The server writes numbers and times as text, and the client reads them as objects."""
 
     id: str
-    time: _Time
-    price: _Number
-    quantity: _Number
+    time: TimeT
+    price: Number
+    quantity: Number
     aggressor: Side | None
 
 
@@ -194,15 +191,15 @@ class Trades(Response, frozen=True):
     history_removed: bool = False
 
 
-class CandleFields(Response, Generic[_Number, _Time], frozen=True):
+class CandleFields[Number, TimeT](Response, frozen=True):
     """The fields of a candle, with types as in TradeFields."""
 
-    start: _Time
-    open: _Number
-    high: _Number
-    low: _Number
-    close: _Number
-    volume: _Number
+    start: TimeT
+    open: Number
+    high: Number
+    low: Number
+    close: Number
+    volume: Number
     trades: int
 
 

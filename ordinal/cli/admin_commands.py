@@ -4,7 +4,7 @@ import json
 import tomllib
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import msgspec
 import typer
@@ -85,7 +85,6 @@ _Members = Annotated[list[str] | None, typer.Argument(metavar="PARTICIPANT", hel
 _PrivateBy = Annotated[str, typer.Option("--by", metavar="NAME", help="A name to add to the author. It is not public.")]
 _PublicWhy = Annotated[str, typer.Option("--why", metavar="TEXT", help="The reason, which members and the public see.")]
 _Limit = Annotated[int, typer.Option(min=1, max=10_000, help="The most to list.")]
-_Table = TypeVar("_Table", bound=Table)
 _EITHER_SPELLING = {"token_normalize_func": lambda word: word.replace("_", "-")}
 """Status and the HTTP API spell the phases with underscores."""
 
@@ -823,7 +822,7 @@ def _check_scope(scope: str, name: str) -> None:
         raise UsageError(f"NAME: missing; name the {scope}")
 
 
-def _read_table(model: type[_Table], key: str, table: Mapping[str, object]) -> _Table:
+def _read_table[TableT: Table](model: type[TableT], key: str, table: Mapping[str, object]) -> TableT:
     """Read a command's arguments as the config table `key`. Raise UsageError if they are invalid."""
     try:
         return read_table(model, table)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -74,7 +74,6 @@ AllowOverdraft = Annotated[
 ]
 _Key = Annotated[str, typer.Option("--key", metavar="KEY", help="An idempotency key, which makes repeating safe.")]
 
-_Response = TypeVar("_Response")
 _Command = Callable[..., Coroutine[Any, Any, msgspec.Struct]]
 _ERRORS: dict[str, type[CommandError]] = {
     "unreachable": UnreachableError,
@@ -101,12 +100,12 @@ class AdminTarget:
     port_base: int | None = None
     url: str | None = None
 
-    def run(
+    def run[Response](
         self,
-        request: Callable[[AdminClient], Coroutine[Any, Any, _Response]],
+        request: Callable[[AdminClient], Coroutine[Any, Any, Response]],
         is_direct: bool = False,
         source: str = "",
-    ) -> _Response:
+    ) -> Response:
         """Return the response to a request. Raises CommandError; `source` is put before each problem of its input.
 
         Without a URL, this process runs the request itself if `is_direct`, or if no operator service responds.
@@ -136,9 +135,9 @@ class AdminTarget:
 
         print(*map(printable, uvloop.run(leave())), sep="\n")
 
-    async def _run(
-        self, request: Callable[[AdminClient], Coroutine[Any, Any, _Response]], is_direct: bool
-    ) -> _Response:
+    async def _run[Response](
+        self, request: Callable[[AdminClient], Coroutine[Any, Any, Response]], is_direct: bool
+    ) -> Response:
         if self.url is None:
             return await request(AdminClient(partial(self._send_locally, is_direct)))
         if not self.url.lower().startswith(("http://", "https://")):

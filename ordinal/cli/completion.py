@@ -32,7 +32,7 @@ def _from_config(names: Callable[[Venue, Path, str], Iterable[str]]) -> Complete
         try:
             venue = load_venue(Path(words[0]))
             data_dir = Path(str(data)) if data else default_data_dir(venue.file)
-        except (UsageError, IndexError):
+        except UsageError, IndexError:
             return []
         return [name for name in names(venue, data_dir, "".join(words[1:2])) if name.startswith(incomplete)]
 

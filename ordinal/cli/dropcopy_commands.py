@@ -389,11 +389,11 @@ def _parse_covered_time(text: str) -> UtcNs:
 def _find_login_name() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a container's user may have no name
+    except KeyError, OSError:  # a container's user may have no name
         return "unknown"
 
 
-def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":
+def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> DropCopyConfig:
     from ordinal.dropcopy.config import load_config
 
     set_command_target(CommandTarget(str(file), db=_format_db_option(db)))
@@ -421,7 +421,7 @@ def _format_db_option(db: str | None) -> str | None:
 
 
 @contextmanager
-def _open(file: Path, db: str | None) -> Iterator[tuple["DropCopyConfig", "Database"]]:
+def _open(file: Path, db: str | None) -> Iterator[tuple[DropCopyConfig, Database]]:
     from ordinal.dropcopy.database.store import Database
 
     config = _load(file, db)
@@ -430,7 +430,7 @@ def _open(file: Path, db: str | None) -> Iterator[tuple["DropCopyConfig", "Datab
         yield config, database
 
 
-def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
+def _serve(config: DropCopyConfig, roles: Sequence[str], http: bool) -> None:
     from ordinal.dropcopy.service import create_role, run_until_signal
 
     queue_output(lambda lines: logging.getLogger("ordinal.dropcopy").warning("%d log lines dropped", lines))
@@ -442,13 +442,13 @@ def _serve(config: "DropCopyConfig", roles: Sequence[str], http: bool) -> None:
         uvloop.run(run_until_signal(config, {name: create_role(name, config) for name in roles}, http))
 
 
-def _read_health(connection: "Connection", config: "DropCopyConfig") -> "IngestionHealth":
+def _read_health(connection: Connection, config: DropCopyConfig) -> IngestionHealth:
     from ordinal.dropcopy.health import assess_health, read_facts
 
     return assess_health(read_facts(connection), config, time.time_ns())
 
 
-def _warn_if_unhealthy(connection: "Connection", config: "DropCopyConfig") -> None:
+def _warn_if_unhealthy(connection: Connection, config: DropCopyConfig) -> None:
     if not (health := _read_health(connection, config)).is_ready:
         print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
 

@@ -45,7 +45,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) ->
     print_rows(({column: _select_value(row, column) for column in columns} for row in rows), empty="  ".join(columns))
 
 
-def print_health(health: "IngestionHealth") -> None:
+def print_health(health: IngestionHealth) -> None:
     """Print the output of `status`."""
     end, window = health.last_position or 0, health.resend_window
     print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")
@@ -84,7 +84,7 @@ def _select_value(row: Mapping[str, Any], column: str) -> object:
     return row[column]
 
 
-def print_rebuild(result: "Rebuild") -> None:
+def print_rebuild(result: Rebuild) -> None:
     """Print the differences that `rebuild` has found."""
     rows: list[Mapping[str, object]] = [
         {**(position or {}), "account": change["account"], "symbol": change["symbol"], "books": books}
@@ -103,7 +103,7 @@ def print_rebuild(result: "Rebuild") -> None:
         print(f"the consumer will stop: {printable(result.stop)}", flush=True)
 
 
-def print_log_check(result: "LogCheck") -> None:
+def print_log_check(result: LogCheck) -> None:
     """Print the output of `check`."""
     print_table(("account", "symbol", "quantity", "average_price", "realized_pnl", "fees"), result.positions)
     print()

@@ -88,7 +88,7 @@ def _choose_host(proxy: ProxySettings) -> str:
     return "127.0.0.1" if proxy.public_url and not has_remote_proxy else "0.0.0.0"
 
 
-def _prepare_directory(data_dir: Path, case: "Case", is_new: bool) -> "GameDirectory":
+def _prepare_directory(data_dir: Path, case: Case, is_new: bool) -> GameDirectory:
     from ordinal.game.directory import GameDirectory
 
     directory = GameDirectory(data_dir)
@@ -113,7 +113,7 @@ def _set_aside(data_dir: Path) -> None:
     data_dir.mkdir(mode=0o700)
 
 
-def _list_links(venue: Venue, directory: "GameDirectory") -> list[str]:
+def _list_links(venue: Venue, directory: GameDirectory) -> list[str]:
     from ordinal.game import addresses
 
     (process,) = venue.processes.values()
@@ -132,7 +132,7 @@ def _list_links(venue: Venue, directory: "GameDirectory") -> list[str]:
     ]
 
 
-def _describe_game(case: "Case", directory: "GameDirectory", data_dir: Path, is_new: bool) -> list[str]:
+def _describe_game(case: Case, directory: GameDirectory, data_dir: Path, is_new: bool) -> list[str]:
     lines = [f"data:      {data_dir.resolve()}"]
     if not is_new:
         lines.append("The game continues with its players. To let a class join afresh, add --new")

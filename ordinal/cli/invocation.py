@@ -122,7 +122,7 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         if message := error.format_message():
             _print_error(f"ordinal: {message.replace(_VALIDATOR_PREFIX, '')}")
         return 2
-    except (KeyboardInterrupt, typer.Abort):
+    except KeyboardInterrupt, typer.Abort:
         return 1
     except OSError as error:
         if error.errno == errno.ENOSPC:

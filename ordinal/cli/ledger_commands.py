@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Generic, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from ordinal.cli.ledger_target import LedgerTarget
     from ordinal.client.ledger import LedgerClient
 
-_Result = TypeVar("_Result")
 
 Account = Annotated[str, typer.Argument(metavar="ACCOUNT")]
 AnyAccount = Annotated[str, typer.Argument(metavar="ACCOUNT", help="Default: all accounts.")]
@@ -70,12 +69,12 @@ def ledger(context: typer.Context, config: Config) -> None:
 
 
 @dataclass(frozen=True)
-class _Query(Generic[_Result]):
-    fetch: Callable[["LedgerClient"], Awaitable[_Result]]
-    print_text: Callable[[_Result], None]
+class _Query[Result]:
+    fetch: Callable[[LedgerClient], Awaitable[Result]]
+    print_text: Callable[[Result], None]
 
 
-def _open_target(context: typer.Context, data: Path | None, port_base: int | None) -> "LedgerTarget":
+def _open_target(context: typer.Context, data: Path | None, port_base: int | None) -> LedgerTarget:
     from ordinal.cli.ledger_target import LedgerTarget  # importing aiohttp would slow every other command
 
     return LedgerTarget(context.obj, data, port_base)
@@ -133,19 +132,19 @@ def _show(
         print_notice(f"the list continues after these {len(result.items)}; {remedy}")
 
 
-def _fetch_pages(
-    method: Callable[["LedgerClient"], Callable[[str, int], Awaitable[Page[_Result]]]],
+def _fetch_pages[Result](
+    method: Callable[[LedgerClient], Callable[[str, int], Awaitable[Page[Result]]]],
     cursor: str,
     limit: int,
     is_all: bool,
-) -> Callable[["LedgerClient"], Awaitable[Page[_Result]]]:
+) -> Callable[[LedgerClient], Awaitable[Page[Result]]]:
     """Return a query for the page at `cursor` or, if `is_all`, for all pages from there as one.
 
     `method` selects the client's method, which takes a cursor and a limit.
     """
 
-    async def fetch_all(ledger: "LedgerClient") -> Page[_Result]:
-        items: list[_Result] = []
+    async def fetch_all(ledger: LedgerClient) -> Page[Result]:
+        items: list[Result] = []
         following: str | None = cursor
         while following is not None:
             try:
@@ -194,7 +193,7 @@ def _read_file(file: Path) -> bytes:
         raise UsageError(f"{file}: {system_reason_of(error).lower()}; allowed: a readable file") from error
 
 
-def _read_json(file: Path, schema: type[_Result]) -> _Result:
+def _read_json[Result](file: Path, schema: type[Result]) -> Result:
     try:
         return msgspec.json.decode(_read_file(file), type=schema)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
@@ -366,7 +365,7 @@ def _transaction(transaction: Id) -> _Query[responses.Transaction]:
 def _find(reference: Annotated[str, typer.Argument(metavar="REFERENCE")]) -> _Query[list[responses.Transaction]]:
     """Show the transaction that first used a reference. There can be one for each submitter."""
 
-    async def fetch(ledger: "LedgerClient") -> list[responses.Transaction]:
+    async def fetch(ledger: LedgerClient) -> list[responses.Transaction]:
         if found := await ledger.find_transactions(reference):
             return found
         raise CheckFailedError(f"no committed transaction has the reference {reference!a}")

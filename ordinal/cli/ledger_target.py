@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from datetime import date, datetime
 from pathlib import Path
-from typing import TypeVar
 
 import uvloop
 
@@ -36,8 +35,6 @@ from ordinal.history.venue_log import (
 )
 from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.web.ledger_api.statements import has_entries_before, write_statement, write_statements_until
-
-_Result = TypeVar("_Result")
 
 
 class LedgerTarget:
@@ -73,10 +70,10 @@ class LedgerTarget:
                     raise
                 raise UnreachableError(f"the outcome is unknown; repeat the command with --ref {reference}") from error
 
-    def query(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+    def query[Result](self, request: Callable[[LedgerClient], Awaitable[Result]]) -> Result:
         """Run a query against the service or, if the venue is stopped, against its log."""
 
-        async def run() -> _Result:
+        async def run() -> Result:
             if await fetch_partitions(self._venue, self._data_dir) is None:
                 return await request(LedgerClient(self._open_log()))
             return await self._call_service(request)
@@ -96,7 +93,7 @@ class LedgerTarget:
                 remedy = "pass --all for every day, or --day for another"
                 print_notice(f"only {last} is included: the entries of earlier trading days are left out; {remedy}")
 
-    async def _call_service(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+    async def _call_service[Result](self, request: Callable[[LedgerClient], Awaitable[Result]]) -> Result:
         config = peer_config(self._venue, self._data_dir, OPERATOR)
         services = [process.name for process in self._venue.processes_running("ledger")]
         timeout_s = 1.5 * self._limits.ledger_timeout_ms / 1000  # the service's own error is more precise

@@ -99,7 +99,7 @@ def print_notice(text: str) -> None:
     print(text, file=sys.stderr)
 
 
-def console() -> "Console":
+def console() -> Console:
     """Return a console for tables. In a pipe it is wide enough that no column is truncated."""
     from rich.console import Console
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing, asynccontextmanager
 from functools import reduce
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 from msgspec.inspect import CollectionType, Metadata, StructType, Type, UnionType, type_info
@@ -89,7 +89,6 @@ _TIMEOUT_S = QUERY_TIMEOUT_S + 60
 _FIRST_RETRY_S, _LAST_RETRY_S = 0.05, 1.0
 _PATIENCE_S = 120
 """Outlasts a restart of the venue, and a leader election."""
-_Response = TypeVar("_Response")
 
 
 class AdminClient:
@@ -109,7 +108,7 @@ class AdminClient:
         self.send = send
         self._key = idempotency_key
 
-    def with_key(self, idempotency_key: str) -> "AdminClient":
+    def with_key(self, idempotency_key: str) -> AdminClient:
         """Return a client for one command. Repeating that command with the same key returns its first outcome."""
         return AdminClient(self.send, idempotency_key)
 
@@ -442,7 +441,7 @@ class AdminClient:
         start: int = 0,
         last_time: UtcNs | None = None,
         patience_s: float = _PATIENCE_S,
-    ) -> AsyncGenerator[dict[str, Any], None]:
+    ) -> AsyncGenerator[dict[str, Any]]:
         """Yield each durable record from position `start` on once, as `ordinal tail --json` prints it, without end.
 
         To continue after a record, pass its `position` plus one as `start`, and its `sequencing_time` as `last_time`.
@@ -463,7 +462,7 @@ class AdminClient:
         patience_s: float = _PATIENCE_S,
         end: int | None = None,
         as_text: bool = False,
-    ) -> AsyncGenerator[RecordPage, None]:
+    ) -> AsyncGenerator[RecordPage]:
         """Do what `follow` does, but yield whole pages, also empty ones, and stop at position `end`."""
         fixed = {"partition": partition, "stream": stream, "to": end, "wait_s": _WAIT_S, "as_text": as_text or None}
         while True:
@@ -487,7 +486,7 @@ class AdminClient:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, _LAST_RETRY_S)
 
-    async def _get(self, schema: type[_Response], path: str, **parameters: str) -> _Response:
+    async def _get[Response](self, schema: type[Response], path: str, **parameters: str) -> Response:
         content = await self.send(AdminCall("GET", PREFIX + path, parameters))
         try:
             return msgspec.json.decode(content, type=schema)
@@ -498,9 +497,9 @@ class AdminClient:
         call = AdminCall("POST", PREFIX + path, parameters, msgspec.json.encode(body), self._key)
         return msgspec.json.decode(await self.send(call), type=Result)
 
-    async def _put(
-        self, schema: type[_Response], path: str, entity: Table, extra: Keys, only_new: bool, confirm: bool
-    ) -> _Response:
+    async def _put[Response](
+        self, schema: type[Response], path: str, entity: Table, extra: Keys, only_new: bool, confirm: bool
+    ) -> Response:
         name = path.partition("{")[2].removesuffix("}")
         parameters = {name: getattr(entity, name), "only_new": str(only_new).lower()}
         body = msgspec.json.encode(msgspec.to_builtins(entity) | extra | ({"confirm": True} if confirm else {}))

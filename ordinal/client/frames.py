@@ -4,8 +4,10 @@
 floats.
 """
 
+from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec import inspect
 
@@ -13,23 +15,22 @@ if TYPE_CHECKING:
     import pandas
 
 _Row = inspect.StructType | inspect.NamedTupleType
-_Result = TypeVar("_Result")
 
 
-class Rows(list[_Result]):
+class Rows[Result](list[Result]):
     """A list that knows the type of its rows, so that `to_frame` finds the columns of an empty one."""
 
-    row_type: type[_Result]
+    row_type: type[Result]
 
 
-def make_rows(row_type: type[_Result], rows: Iterable[_Result]) -> list[_Result]:
+def make_rows[Result](row_type: type[Result], rows: Iterable[Result]) -> list[Result]:
     """Return the rows as a list that remembers their type."""
     result = Rows(rows)
     result.row_type = row_type
     return result
 
 
-def to_frame(rows: Iterable[object] | Mapping[str, object]) -> "pandas.DataFrame":
+def to_frame(rows: Iterable[object] | Mapping[str, object]) -> pandas.DataFrame:
     """Return a list of results, or the balances by asset, as a DataFrame that is ready for arithmetic and plots.
 
     Numbers are floats, times are UTC, and a nested value has columns such as `order.price`. For exact Decimals, use

@@ -1,5 +1,7 @@
 """The HTTP connections that the clients of the member API, the ledger API and the operator API share."""
 
+from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+
 import asyncio
 import socket
 import ssl
@@ -107,7 +109,7 @@ class HttpResponse(NamedTuple):
 class HttpClient:
     """Sends requests. `unpooled` opens a new connection for each. For a Unix socket, it is the same as `pooled`."""
 
-    def __init__(self, pooled: "aiohttp.ClientSession", unpooled: "aiohttp.ClientSession") -> None:
+    def __init__(self, pooled: aiohttp.ClientSession, unpooled: aiohttp.ClientSession) -> None:
         self.unpooled = unpooled
         self._pooled = pooled
         self._slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
@@ -141,7 +143,7 @@ class HttpClient:
 
 
 async def _choose_response(
-    request: HttpRequest, attempts: "list[asyncio.Future[aiohttp.ClientResponse]]"
+    request: HttpRequest, attempts: list[asyncio.Future[aiohttp.ClientResponse]]
 ) -> HttpResponse:
     """Return the outcome of a request and its repeat. Raises ConnectionError if they leave it open.
 
@@ -164,12 +166,12 @@ async def _choose_response(
     return await _read(responses[0], request, _SILENCE_S)
 
 
-def _list_responses(attempts: "list[asyncio.Future[aiohttp.ClientResponse]]") -> "list[aiohttp.ClientResponse]":
+def _list_responses(attempts: list[asyncio.Future[aiohttp.ClientResponse]]) -> list[aiohttp.ClientResponse]:
     """Return the responses that have begun: first successes, then rejects, and then failures of the server."""
     return sorted((it.result() for it in attempts if it.done() and it.exception() is None), key=lambda it: it.status)
 
 
-def _find_patience(request: HttpRequest, responses: "list[aiohttp.ClientResponse]") -> float:
+def _find_patience(request: HttpRequest, responses: list[aiohttp.ClientResponse]) -> float:
     """Return how many seconds to wait for the other attempt, once one has ended."""
     definite = [it.status for it in responses if it.status < 500 and it.status != HTTPStatus.TOO_MANY_REQUESTS]
     if not definite or request.merge is not None:
@@ -177,7 +179,7 @@ def _find_patience(request: HttpRequest, responses: "list[aiohttp.ClientResponse
     return 0 if 200 in definite or request.method == "GET" else _AFTER_REJECT_S
 
 
-def _abandon(attempt: "asyncio.Future[aiohttp.ClientResponse]", keep: object = None) -> None:
+def _abandon(attempt: asyncio.Future[aiohttp.ClientResponse], keep: object = None) -> None:
     """Close an attempt's connection, unless its response is `keep`."""
     if not attempt.done():
         attempt.cancel()
@@ -185,7 +187,7 @@ def _abandon(attempt: "asyncio.Future[aiohttp.ClientResponse]", keep: object = N
         attempt.result().close()
 
 
-async def _begin(session: "aiohttp.ClientSession", request: HttpRequest) -> "aiohttp.ClientResponse":
+async def _begin(session: aiohttp.ClientSession, request: HttpRequest) -> aiohttp.ClientResponse:
     """Send a request, and return once its response has begun."""
     data: object = request.body or None
     headers = request.headers
@@ -201,7 +203,7 @@ async def _split_body(request: HttpRequest) -> AsyncIterator[bytes]:
         yield request.body[start : start + _PART_BYTES]
 
 
-async def _read(response: "aiohttp.ClientResponse", request: HttpRequest, silence_s: float | None) -> HttpResponse:
+async def _read(response: aiohttp.ClientResponse, request: HttpRequest, silence_s: float | None) -> HttpResponse:
     content = bytearray()
     try:
         with _convert_client_errors():
@@ -231,7 +233,7 @@ async def open_client(
             yield HttpClient(pooled, unpooled)
 
 
-def _create_socket(address: "aiohttp.AddrInfoType") -> socket.socket:
+def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     created = socket.socket(*address[:3])
     # Otherwise the kernel would still deliver an abandoned request if the network came back minutes later.
     created.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -243,7 +245,7 @@ def _create_socket(address: "aiohttp.AddrInfoType") -> socket.socket:
 
 def create_session(
     token: str, tls: ssl.SSLContext | None, socket_path: str | None = None, is_pooled: bool = True
-) -> "aiohttp.ClientSession":
+) -> aiohttp.ClientSession:
     """Return one of the sessions of `open_client`."""
     import aiohttp
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
@@ -47,7 +47,6 @@ from ordinal.client.operator_http import open_http
 Transport = Callable[[LedgerCall], Awaitable[bytes]]
 """Returns the response to a call, or raises ApiError."""
 
-_Response = TypeVar("_Response")
 _FIRST_DELAY_S = 0.05
 _MAX_DELAY_S = 1.0
 _TURN_S = LedgerServiceLimits().ledger_timeout_ms / 1000
@@ -175,11 +174,11 @@ class LedgerClient:
         """Return a page of a function's key-value state."""
         return await self._get(Page[FunctionValue], "/v1/functions/{name}/state", name=name, cursor=cursor, limit=limit)
 
-    async def _post(self, schema: type[_Response], path: str, wait: Wait, body: object) -> _Response:
+    async def _post[Response](self, schema: type[Response], path: str, wait: Wait, body: object) -> Response:
         response = await self._send(LedgerCall(path, {"wait": wait}, msgspec.json.encode(body)))
         return msgspec.json.decode(response, type=schema)
 
-    async def _get(self, schema: type[_Response], path: str, **parameters: str | int) -> _Response:
+    async def _get[Response](self, schema: type[Response], path: str, **parameters: str | int) -> Response:
         call = LedgerCall(path, {name: str(value) for name, value in parameters.items()})
         return msgspec.json.decode(await self._send(call), type=schema)
 

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -19,16 +18,15 @@ from ordinal.client.http import HttpClient
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
 
-_Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2
 
 
-async def call_ledger(
+async def call_ledger[Result](
     config: ProcessConfig,
     services: Iterable[str],
-    request: Callable[[LedgerClient], Awaitable[_Result]],
+    request: Callable[[LedgerClient], Awaitable[Result]],
     timeout_s: float,
-) -> _Result:
+) -> Result:
     """Run `request` against the first of `services` that responds. Raises ApiError, `unreachable` if none does."""
     connections = LedgerConnections(config, services, timeout_s)
     try:
@@ -60,7 +58,7 @@ class LedgerConnections:
         self._relay: Relay | None = None
         self._sessions: dict[str, tuple[HttpClient, str]] = {}
 
-    async def call(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+    async def call[Result](self, request: Callable[[LedgerClient], Awaitable[Result]]) -> Result:
         """Run `request` against the first service that responds. Raises ApiError, `unreachable` if none does."""
         failure = ApiError("unreachable", "the config has no ledger service")
         for name in tuple(self._services):

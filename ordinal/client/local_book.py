@@ -173,7 +173,7 @@ class BookFeed:
             raise book
         return book.present(self._is_late)
 
-    async def follow(self, symbol: str, timeout_s: float | None) -> AsyncGenerator[Book, None]:
+    async def follow(self, symbol: str, timeout_s: float | None) -> AsyncGenerator[Book]:
         """Yield the book of a subscribed symbol, and then its changes until the timeout. Raises as `get_book` does."""
         clock = asyncio.get_running_loop().time
         deadline = None if timeout_s is None else clock() + timeout_s

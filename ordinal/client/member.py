@@ -20,7 +20,7 @@ from datetime import date, datetime
 from decimal import Decimal
 from functools import partial, wraps
 from types import EllipsisType
-from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
+from typing import Any, Concatenate, Self, TypedDict, Unpack
 
 import aiohttp
 import msgspec
@@ -76,8 +76,6 @@ __all__ = [
     "to_frame",
 ]
 
-_Result = TypeVar("_Result")
-_Arguments = ParamSpec("_Arguments")
 _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
 _PING_AFTER_S = 6
@@ -94,7 +92,6 @@ _INCONCLUSIVE_CODES = ("unauthorized", "forbidden", "internal_error", "NOT_ENTIT
 """The errors of a retry that say nothing about the earlier attempt."""
 _MOMENTARY_REJECTS = ("THROTTLED", "GATE_CLOSED")
 """The rejects that leave the ID unused. If a retry gets one, the earlier attempt may still be executed."""
-_Event = TypeVar("_Event", OrderEvent, NewsEvent)
 _CursorMessage = messages.Authenticated | OrderEvent | NewsEvent | messages.EventWithheld | messages.StreamHeartbeat
 _decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
 
@@ -494,7 +491,7 @@ class AsyncClient:
                 raise ApiError("overloaded", f"{problem}: {remedy}") from None
             raise ApiError("unreachable", problem) from None
 
-    async def follow_book(self, symbol: str, timeout_s: float | None = None) -> AsyncGenerator[Book, None]:
+    async def follow_book(self, symbol: str, timeout_s: float | None = None) -> AsyncGenerator[Book]:
         """Yield an order book now, and again whenever it has changed. With a timeout, end after that many seconds.
 
         A slow loop skips to the latest book. This reconnects for as long as it takes, and first yields a `stale` book.
@@ -519,16 +516,14 @@ class AsyncClient:
             self._warn_once("list_news: older items are missing, because the venue no longer has that history")
         return make_rows(News, found.news)
 
-    def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[NewsEvent, None]:
+    def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[NewsEvent]:
         """Yield the news items after `cursor`, or from the first iteration on, each exactly once.
 
         It takes the same cursors as `follow_events`, and reconnects and ends in the same way.
         """
         return self._follow(NewsEvent, cursor) if timeout_s is None else self._timed_news.follow(cursor, timeout_s)
 
-    def follow_events(
-        self, cursor: str | None = None, timeout_s: float | None = None
-    ) -> AsyncGenerator[OrderEvent, None]:
+    def follow_events(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[OrderEvent]:
         """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
 
         With a timeout, the loop ends after that many seconds. The next call with a timeout and without a cursor
@@ -540,7 +535,9 @@ class AsyncClient:
         """
         return self._follow(OrderEvent, cursor) if timeout_s is None else self._timed_events.follow(cursor, timeout_s)
 
-    async def _follow(self, kind: type[_Event], cursor: str | None) -> AsyncGenerator[_Event, None]:
+    async def _follow[Event: (OrderEvent, NewsEvent)](
+        self, kind: type[Event], cursor: str | None
+    ) -> AsyncGenerator[Event]:
         self._identity = self._identity or await self.get_identity()  # fails at once for a wrong URL
         while True:
             with suppress(OSError, aiohttp.ClientError):  # includes TimeoutError
@@ -583,9 +580,9 @@ class AsyncClient:
         async with asyncio.timeout(_SILENCE_S):
             return await session.ws_connect(self._url + path, timeout=timeouts, heartbeat=ping_after_s, max_msg_size=0)
 
-    async def _call(
-        self, method: str, path: str, schema: type[_Result], body: object = None, **parameters: str | None
-    ) -> _Result:
+    async def _call[Result](
+        self, method: str, path: str, schema: type[Result], body: object = None, **parameters: str | None
+    ) -> Result:
         """Repeat a request until it has an outcome. Every request of this API can be repeated safely."""
         if not isinstance(order_id := parameters.get("order_id", ""), str):
             raise ApiError("invalid_request", f"order_id: {order_id!r:.40} is not text; pass the order's order_id")
@@ -688,11 +685,11 @@ def _convert_scalar(value: Any) -> object:
     raise ApiError("invalid_request", f"a value of the type {type(value).__name__} cannot be sent")
 
 
-def _block(
-    method: Callable[Concatenate[AsyncClient, _Arguments], Coroutine[Any, Any, _Result]],
-) -> Callable[Concatenate["Client", _Arguments], _Result]:
+def _block[**Arguments, Result](
+    method: Callable[Concatenate[AsyncClient, Arguments], Coroutine[Any, Any, Result]],
+) -> Callable[Concatenate[Client, Arguments], Result]:
     @wraps(method)
-    def call(client: "Client", /, *arguments: _Arguments.args, **keywords: _Arguments.kwargs) -> _Result:
+    def call(client: Client, /, *arguments: Arguments.args, **keywords: Arguments.kwargs) -> Result:
         return client._run(method(client._client, *arguments, **keywords))
 
     return call
@@ -775,9 +772,7 @@ class Client:
     get_cursor = _block(AsyncClient.get_cursor)
     list_news = _block(AsyncClient.list_news)
 
-    def follow_events(
-        self, cursor: str | None = None, timeout_s: float | None = None
-    ) -> Generator[OrderEvent, None, None]:
+    def follow_events(self, cursor: str | None = None, timeout_s: float | None = None) -> Generator[OrderEvent]:
         """Yield the participant's events after `cursor`, or from the first iteration on, each exactly once.
 
         With a timeout, the loop ends after that many seconds, and the next such loop continues there. It reconnects
@@ -785,27 +780,25 @@ class Client:
         """
         return self._iterate(self._client.follow_events(cursor, timeout_s))
 
-    def follow_news(
-        self, cursor: str | None = None, timeout_s: float | None = None
-    ) -> Generator[NewsEvent, None, None]:
+    def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> Generator[NewsEvent]:
         """Yield the news items after `cursor`, or from the first iteration on, as `follow_events` does for events."""
         return self._iterate(self._client.follow_news(cursor, timeout_s))
 
-    def follow_book(self, symbol: str, timeout_s: float | None = None) -> Generator[Book, None, None]:
+    def follow_book(self, symbol: str, timeout_s: float | None = None) -> Generator[Book]:
         """Yield an order book now, and again whenever it has changed. With a timeout, end after that many seconds.
 
         A slow loop skips to the latest book. This reconnects for as long as it takes, and first yields a `stale` book.
         """
         return self._iterate(self._client.follow_book(symbol, timeout_s))
 
-    def _iterate(self, stream: AsyncGenerator[_Result, None]) -> Generator[_Result, None, None]:
-        async def receive() -> _Result | None:
+    def _iterate[Result](self, stream: AsyncGenerator[Result]) -> Generator[Result]:
+        async def receive() -> Result | None:
             return await anext(stream, None)
 
         while (item := self._run(receive())) is not None:  # once `stream` is dropped, the event loop closes it
             yield item
 
-    def _run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    def _run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         if not self._finalizer.alive:
             work.close()
             raise RuntimeError("the client is closed")

@@ -8,12 +8,11 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 _TIME_LIMIT_STEPS = 4
 _LAST_POLL_S = 0.01
 """Lets the event loop read its sockets once more, in case that it was blocked during the last step of a time limit."""
-_Result = TypeVar("_Result")
 
 OnFailure = Callable[[Exception], object]
 """Receives a task's exception. It must report it, or pass it to someone who does."""
@@ -29,14 +28,14 @@ def log_failure(error: Exception) -> None:
     asyncio.get_running_loop().call_exception_handler({"message": "Exception in a task", "exception": error})
 
 
-def spawn(work: Coroutine[Any, Any, _Result], on_failure: OnFailure) -> asyncio.Task[_Result]:
+def spawn[Result](work: Coroutine[Any, Any, Result], on_failure: OnFailure) -> asyncio.Task[Result]:
     """Start a task whose result is not awaited. Keep a reference to it, because the loop does not."""
     task = asyncio.create_task(work)
     watch(task, on_failure)
     return task
 
 
-def start_awaited(work: Awaitable[_Result]) -> asyncio.Future[_Result]:
+def start_awaited[Result](work: Awaitable[Result]) -> asyncio.Future[Result]:
     """Start a task whose result the caller reads as soon as it ends, unless it cancels it. Otherwise, use `spawn`."""
     return asyncio.ensure_future(work)
 
@@ -50,8 +49,8 @@ def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
     try:
         error = future.exception()
     except asyncio.CancelledError:
-        # Raising it makes the task drop its traceback. Since Python 3.14, the frames of `asyncio.wait` in it refer
-        # back to the task, and many processes have no garbage collector to free that cycle.
+        # Raising it makes the task drop its traceback. The frames of `asyncio.wait` in it refer back to the task,
+        # and many processes have no garbage collector to free that cycle.
         return
     if isinstance(error, Exception):
         on_failure(error)

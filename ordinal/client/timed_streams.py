@@ -7,7 +7,7 @@ too.
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ordinal.api.errors import ApiError
 from ordinal.client.runtime import log_failure, spawn
@@ -22,18 +22,15 @@ class _HasCursor(Protocol):
     def cursor(self) -> str: ...
 
 
-_Event = TypeVar("_Event", bound=_HasCursor)
-
-
-class _Reader(Generic[_Event]):
+class _Reader[Event: _HasCursor]:
     """A connection, and the events after `cursor` that it has received."""
 
-    def __init__(self, cursor: str, source: AsyncGenerator[_Event, None]) -> None:
+    def __init__(self, cursor: str, source: AsyncGenerator[Event]) -> None:
         self.cursor = cursor
-        self.events: asyncio.Queue[_Event | Exception] = asyncio.Queue(_READ_AHEAD)
+        self.events: asyncio.Queue[Event | Exception] = asyncio.Queue(_READ_AHEAD)
         self.task = spawn(self._read(source), log_failure)
 
-    async def _read(self, source: AsyncGenerator[_Event, None]) -> None:
+    async def _read(self, source: AsyncGenerator[Event]) -> None:
         try:
             async with aclosing(source):
                 async for event in source:
@@ -42,23 +39,23 @@ class _Reader(Generic[_Event]):
             await self.events.put(error)
 
 
-class TimedStream(Generic[_Event]):
+class TimedStream[Event: _HasCursor]:
     """Keeps connections open between loops, because a short timeout would leave no time to connect.
 
     A loop holds a connection only while it waits, and finds one by its cursor. So no loop takes another's events.
     """
 
     def __init__(
-        self, follow: Callable[[str], AsyncGenerator[_Event, None]], get_cursor: Callable[[], Awaitable[str]]
+        self, follow: Callable[[str], AsyncGenerator[Event]], get_cursor: Callable[[], Awaitable[str]]
     ) -> None:
         self._follow = follow
         self._get_cursor = get_cursor
         self._cursor: str | None = None
         """Where the latest loop has got to."""
-        self._idle: list[_Reader[_Event]] = []
+        self._idle: list[_Reader[Event]] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def follow(self, cursor: str | None, timeout_s: float) -> AsyncGenerator[_Event, None]:
+    async def follow(self, cursor: str | None, timeout_s: float) -> AsyncGenerator[Event]:
         """Yield the events that arrive within the timeout. Without a cursor, continue where the latest loop ended."""
         cursor = self._cursor = cursor or self._cursor or await self._get_cursor()
         clock = asyncio.get_running_loop().time
@@ -80,7 +77,7 @@ class TimedStream(Generic[_Event]):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _take_reader(self, cursor: str) -> _Reader[_Event]:
+    def _take_reader(self, cursor: str) -> _Reader[Event]:
         for reader in self._idle:
             if reader.cursor == cursor:
                 self._idle.remove(reader)
@@ -90,7 +87,7 @@ class TimedStream(Generic[_Event]):
         reader.task.add_done_callback(self._tasks.discard)
         return reader
 
-    async def _receive(self, reader: _Reader[_Event], deadline_s: float) -> _Event | None:
+    async def _receive(self, reader: _Reader[Event], deadline_s: float) -> Event | None:
         """Return the next event or, after the deadline, None. The reader then is idle, unless it has failed."""
         event = None
         try:

@@ -156,5 +156,5 @@ def _find_demo_passwords(hashes: Mapping[str, str]) -> list[str]:
 def _is_demo_hash(text: str) -> bool:
     try:
         return argon2.PasswordHasher().verify(text, DEMO)
-    except (argon2.exceptions.VerificationError, ValueError):
+    except argon2.exceptions.VerificationError, ValueError:
         return False

@@ -87,7 +87,7 @@ def _read_deployments(data_dir: Path) -> Iterator[tuple[int, Deployment]]:
         path = deployment_path(directory)
         try:
             written, stored = path.stat().st_mtime_ns, _DECODER.decode(path.read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         if directory == data_dir or directory.name in stored.nodes:
             yield written, Deployment(stored, directory)

@@ -60,7 +60,7 @@ class Entities:
     instrument_defaults: InstrumentDefaults | None = None
 
     @classmethod
-    def of(cls, state: VenueState) -> "Entities":
+    def of(cls, state: VenueState) -> Entities:
         """Return all entities of a venue, except its delisted instruments and the sessions of its tokens."""
         return cls(
             tuple(record.instrument for record in state.instruments.values()),

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import structs
 
@@ -237,7 +237,6 @@ TABLES = (
     "schedule",
     "instrument_defaults",
 )
-_Model = TypeVar("_Model", bound=Table)
 
 
 def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool) -> Venue | None:
@@ -379,7 +378,7 @@ def check_tls_files(venue: Venue) -> None:
     errors.raise_if_any()
 
 
-def _read_table(model: type[_Model], table: object, key: str, errors: ConfigErrors) -> _Model | None:
+def _read_table[Model: Table](model: type[Model], table: object, key: str, errors: ConfigErrors) -> Model | None:
     """Parse a table. If it does not match `model`, record an error per invalid key and return None."""
     if not isinstance(table, dict):
         errors.add(key, f"not a table; allowed: [{key}]")
@@ -401,7 +400,9 @@ def _locate_files(table: Table, table_name: str, keys: Iterable[str], errors: Co
     }
 
 
-def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, errors: ConfigErrors) -> dict[str, _Model]:
+def _read_named[Model: Table](
+    model: type[Model], text: Mapping[str, Any], key: str, errors: ConfigErrors
+) -> dict[str, Model]:
     tables = text.get(key)
     if not isinstance(tables, dict) or not tables:
         errors.add(key, f"missing; allowed: at least one [{key}.NAME]")
@@ -410,9 +411,9 @@ def _read_named(model: type[_Model], text: Mapping[str, Any], key: str, errors: 
     return {name: table for name, table in read.items() if table is not None}
 
 
-def _read_array(
-    model: type[_Model], text: Mapping[str, Any], key: str, name_key: str, errors: ConfigErrors
-) -> tuple[_Model, ...]:
+def _read_array[Model: Table](
+    model: type[Model], text: Mapping[str, Any], key: str, name_key: str, errors: ConfigErrors
+) -> tuple[Model, ...]:
     tables = text.get(key, [])
     if not isinstance(tables, list):
         errors.add(key, f"not an array of tables; allowed: [[{key}]]")

@@ -5,7 +5,7 @@ current.
 """
 
 from dataclasses import dataclass, fields, replace
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from sqlalchemy import Connection, insert, select
 
@@ -97,10 +97,7 @@ def read_facts(connection: Connection) -> Facts:
     )
 
 
-_Record = TypeVar("_Record", SourceFacts, ConsumerFacts, OpenHole)
-
-
-def _convert(record: type[_Record], row: Any) -> _Record:
+def _convert[Record: (SourceFacts, ConsumerFacts, OpenHole)](record: type[Record], row: Any) -> Record:
     return record(*(getattr(row, field.name) for field in fields(record)))
 
 

@@ -310,7 +310,7 @@ async def _listen(certification: Certification) -> AsyncIterator[AcceptQueue]:
     try:
         yield accepted
     finally:
-        server.close()  # since Python 3.12, `async with server` would wait for every peer to disconnect
+        server.close()  # `async with server` would wait for every peer to disconnect
         while not accepted.empty():
             _, writer = accepted.get_nowait()
             writer.close()

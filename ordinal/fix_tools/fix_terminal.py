@@ -53,7 +53,7 @@ async def run_terminal(logon: LogonSettings, api_url: str | None, display: Displ
         raise CheckFailedError((message, _RECONNECT_HELP) if session.has_logged_on else message) from error
 
 
-async def _run_commands(connection: "_Connection", prompt: str) -> None:
+async def _run_commands(connection: _Connection, prompt: str) -> None:
     session, interactive = connection.session, sys.stdin.isatty()
     try:
         with _open_input(prompt) as next_line:
@@ -83,7 +83,7 @@ def _open_input(prompt: str) -> Iterator[NextLine]:
         yield _read_stdin(asyncio.get_running_loop()).get
 
 
-def _read_stdin(loop: asyncio.AbstractEventLoop) -> "asyncio.Queue[str | None]":
+def _read_stdin(loop: asyncio.AbstractEventLoop) -> asyncio.Queue[str | None]:
     """Read stdin into a queue on a separate thread, which works for both pipes and files."""
     lines: asyncio.Queue[str | None] = asyncio.Queue()
 

@@ -32,7 +32,7 @@ class FixSide(Enum):
         return 1 if self is FixSide.BUY else -1
 
     @property
-    def opposite(self) -> "FixSide":
+    def opposite(self) -> FixSide:
         """The side that this one trades with."""
         return FixSide.SELL if self is FixSide.BUY else FixSide.BUY
 

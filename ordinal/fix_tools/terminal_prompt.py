@@ -33,7 +33,7 @@ class TerminalPrompt:
         while not self._lines:
             try:
                 typed = await self._session.prompt_async()
-            except (EOFError, KeyboardInterrupt):
+            except EOFError, KeyboardInterrupt:
                 return None
             self._lines.extend(typed.split("\n"))  # several lines may be pasted at once
         return self._lines.popleft()

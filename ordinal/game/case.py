@@ -4,7 +4,7 @@ import tomllib
 from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
@@ -35,7 +35,6 @@ _Symbol = Annotated[str, matching("[A-Z][A-Z0-9]{0,15}", 'up to 16 capitals and 
 _Seconds = Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")]
 _Quantity = Annotated[int, Meta(ge=1, le=10**6, description="a number of contracts, 1 to 1000000")]
 _Round = Annotated[int, Meta(ge=1, le=50, description="1 to 50")]
-_Table = TypeVar("_Table", bound=Table)
 
 
 def _check_price(key: str, price: Decimal, unit: Decimal, lowest: Decimal, highest: Decimal) -> Iterator[Problem]:
@@ -279,7 +278,9 @@ def parse_case(source: str, name: str = "case") -> Case:
         raise UsageError(errors.lines) from error
 
 
-def _read_entries(model: type[_Table], key: str, values: dict[str, Any], errors: ConfigErrors) -> tuple[_Table, ...]:
+def _read_entries[TableT: Table](
+    model: type[TableT], key: str, values: dict[str, Any], errors: ConfigErrors
+) -> tuple[TableT, ...]:
     entries = values.get(key, [])
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         errors.add(key, f"not a list of tables; start each with the line [[{key}]]")

@@ -1,7 +1,6 @@
 """The files of a game. They are in the venue's data directory, and private, because they have the results."""
 
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -31,8 +30,6 @@ self_trade_prevention = "cancel_newest"
 name = "{CURRENCY}"
 scale = 2
 """
-
-_Stored = TypeVar("_Stored")
 
 
 class Access(msgspec.Struct, frozen=True):
@@ -89,7 +86,7 @@ class GameDirectory:
         self._write(f"results-{results.game}.json", results)
         write_private_file(self._files / f"results-{results.game}.csv", format_csv(results))
 
-    def _read(self, name: str, schema: type[_Stored]) -> _Stored | None:
+    def _read[Stored](self, name: str, schema: type[Stored]) -> Stored | None:
         try:
             return msgspec.json.decode((self._files / name).read_bytes(), type=schema)
         except FileNotFoundError:

@@ -86,7 +86,7 @@ async def ask_matchers(
                 await client.fetch(hosts[tag])  # a hung process is noticed sooner than by waiting for its book
                 reply = await client.request_book(hosts[tag], partition, symbol)
                 book = msgspec.json.decode(reply, type=PresentBook)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
             position = book.view.position
             # A matcher's position does not advance over records that it does not read, such as its own output. So the

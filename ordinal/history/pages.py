@@ -129,7 +129,7 @@ class PageReader:
                 return self._answer_once(query)
             except HistoryRemovedError:
                 raise
-            except (LogError, OSError):  # retention may have moved the view's files
+            except LogError, OSError:  # retention may have moved the view's files
                 self._history = None
         return self._answer_once(query)
 

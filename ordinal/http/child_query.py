@@ -27,7 +27,6 @@ from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
@@ -61,9 +60,6 @@ _BACKGROUND_NICENESS = 10
 At the maximum niceness of 19, queries would time out on a busy machine.
 """
 
-_Query = TypeVar("_Query")
-_Result = TypeVar("_Result")
-
 
 class QueryRunner:
     """Runs queries in a small pool of child processes. Token holders take turns at the pool.
@@ -93,13 +89,13 @@ class QueryRunner:
         self._idle: dict[Process, asyncio.Task[None]] = {}
         """The idle children, least recently used first. Each has a task that kills it after QUERY_IDLE_S."""
 
-    async def run(
+    async def run[Query, Result](
         self,
         holder: str,
-        answer: Callable[[ProcessConfig, _Query], _Result],
-        query: _Query,
+        answer: Callable[[ProcessConfig, Query], Result],
+        query: Query,
         since: MonotonicSeconds | None = None,
-    ) -> _Result:
+    ) -> Result:
         """Wait for a free child, and return its result of `answer(config, query)`. Raises ApiError.
 
         The timeout includes the wait. It counts from `since`, if given, so that all queries of one request can share a
@@ -117,7 +113,7 @@ class QueryRunner:
         except (EOFError, OSError) as error:
             log.warning("query failed", query=type(query).__name__, reason=repr(error))
             raise ApiError("not_ready", "the process that reads the log did not answer; retry") from error
-        result: _Result = pickle.loads(reply)
+        result: Result = pickle.loads(reply)
         if isinstance(result, ApiError):
             raise result
         return result
@@ -176,7 +172,9 @@ async def _kill(child: Process) -> None:
     await child.communicate()  # `wait` alone would not return while a part of a reply is unread
 
 
-def _compute_reply(config: ProcessConfig, answer: Callable[[ProcessConfig, _Query], object], query: _Query) -> bytes:
+def _compute_reply[Query](
+    config: ProcessConfig, answer: Callable[[ProcessConfig, Query], object], query: Query
+) -> bytes:
     try:
         return pickle.dumps(answer(config, query))
     except ApiError as error:

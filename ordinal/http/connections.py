@@ -76,7 +76,7 @@ class HttpConnection(MeteredSocket):
         accepted: socket.socket,
         address: str,
         tls: ssl.SSLContext | None,
-        table: "ConnectionTable",
+        table: ConnectionTable,
     ) -> None:
         self.peer_address = address
         self.is_from_proxy = table.proxies.is_trusted(address)
@@ -207,7 +207,7 @@ class _HttpProtocol(web.RequestHandler):
         except ValueError:
             # For example, the URL has an invalid IDNA host. No timeout would ever close this connection.
             self.force_close()
-        except (AssertionError, TypeError):
+        except AssertionError, TypeError:
             # The connection can close while this task waits for a turn. aiohttp does not expect that pause, and goes on
             # to use attributes that its `connection_lost` has set to None. The error is harmless, because no handler
             # has seen the request yet.

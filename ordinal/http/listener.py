@@ -140,7 +140,7 @@ class HttpListener:
                     if time.thread_time_ns() > batch_ends_ns:
                         break
                     self._admit(*self._listening.accept())
-            except (BlockingIOError, ConnectionError):  # the backlog is empty, or the peer is gone
+            except BlockingIOError, ConnectionError:  # the backlog is empty, or the peer is gone
                 pass
             except OSError as error:
                 self._table.make_room(reason_of(error))

@@ -12,7 +12,7 @@ annotations define how the input is validated and, with its docstring, its entry
 import os
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import IO, Any, Final, Literal, NamedTuple, TypeVar, cast
+from typing import IO, Any, Final, Literal, NamedTuple, cast
 
 import msgspec
 
@@ -23,8 +23,6 @@ from ordinal.http.schemas import Remedies, decode_body, decode_parameters
 
 ANYONE: Final = "anyone"
 """The role of a route that needs no token."""
-
-_Item = TypeVar("_Item")
 
 
 class CsvFile(NamedTuple):
@@ -38,12 +36,12 @@ class CsvFile(NamedTuple):
         return os.fstat(self.file.fileno()).st_size
 
 
-def encode_slice(items: list[_Item]) -> list[_Item]:
+def encode_slice[Item](items: list[Item]) -> list[Item]:
     """Encode some items of a response's list in advance. Return a list with one raw JSON element that replaces them.
 
     A handler can thus encode a long list in slices, and let other tasks run in between.
     """
-    return [cast(_Item, msgspec.Raw(msgspec.json.encode(items)[1:-1]))] if items else []
+    return [cast(Item, msgspec.Raw(msgspec.json.encode(items)[1:-1]))] if items else []
 
 
 @dataclass(frozen=True, slots=True)

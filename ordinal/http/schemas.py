@@ -4,7 +4,7 @@ import re
 import reprlib
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -17,7 +17,6 @@ Remedies = Mapping[str, str]
 That error only says what is wrong and where, so the advice is appended to it.
 """
 
-_Schema = TypeVar("_Schema")
 _MAX_REASON_LENGTH = 300
 _PATTERN_MISMATCH = re.compile(r"Expected `str` matching regex .*(?= - at `)")
 _find_decoder: Callable[[Any], msgspec.json.Decoder[Any]] = cache(msgspec.json.Decoder)
@@ -34,7 +33,9 @@ def collect_parameters(parameters: Iterable[tuple[str, str]]) -> dict[str, str]:
     return values
 
 
-def decode_parameters(parameters: Iterable[tuple[str, str]], schema: type[_Schema], remedies: Remedies) -> _Schema:
+def decode_parameters[Schema](
+    parameters: Iterable[tuple[str, str]], schema: type[Schema], remedies: Remedies
+) -> Schema:
     """Convert (name, value) pairs to a struct. Raise ApiError if one is repeated or does not match the schema."""
     try:
         return msgspec.convert(collect_parameters(parameters), schema, strict=False)
@@ -42,10 +43,10 @@ def decode_parameters(parameters: Iterable[tuple[str, str]], schema: type[_Schem
         raise ApiError("invalid_request", f"parameters: {explain_error(error, remedies)}") from error
 
 
-def decode_body(body: bytes, schema: type[_Schema], remedies: Remedies) -> _Schema:
+def decode_body[Schema](body: bytes, schema: type[Schema], remedies: Remedies) -> Schema:
     """Decode and validate JSON. Raise ApiError, with the place of the problem, if it does not match the schema."""
     try:
-        return cast(_Schema, _find_decoder(schema).decode(body))
+        return cast(Schema, _find_decoder(schema).decode(body))
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         code = "invalid_request" if isinstance(error, msgspec.ValidationError) else "malformed_json"
         raise ApiError(code, explain_error(error, remedies)) from error

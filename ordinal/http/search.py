@@ -1,14 +1,13 @@
 """The search and paging parameters of the routes that list instruments, members and sessions."""
 
 from collections.abc import Callable, Iterable
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import Meta
 
 from ordinal.api.schemas import Request
 
 SearchText = Annotated[str, Meta(max_length=128, description="Part of a name, in upper or lower case.")]
-_Item = TypeVar("_Item")
 
 
 class Search(Request, frozen=True, kw_only=True):
@@ -18,7 +17,7 @@ class Search(Request, frozen=True, kw_only=True):
     offset: Annotated[int, Meta(ge=0, le=10**9, description="The number of matches to skip.")] = 0
     limit: Annotated[int, Meta(ge=1, le=10**9, description="The largest number of items.")] = 10**9
 
-    def select(self, items: Iterable[_Item], names: Callable[[_Item], tuple[str, ...]]) -> tuple[list[_Item], int]:
+    def select[Item](self, items: Iterable[Item], names: Callable[[Item], tuple[str, ...]]) -> tuple[list[Item], int]:
         """Return the requested page of the matching items, and the number of all matches.
 
         `names` returns the texts of an item that are searched. If the first of them equals `search`, the item comes

@@ -48,7 +48,7 @@ def summarize_json(body: bytes, is_secret: IsSecret) -> str:
         if len(body) > TRAIL_BODY_BYTES and len(msgspec.json.format(body, indent=-1)) > TRAIL_BODY_BYTES:
             return f"bytes={len(body)}"
         document = msgspec.json.decode(body)
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         return ""
     summary = f"items={len(document)}" if isinstance(document, list) and len(document) > 1 else ""
     for key, value in _list_values("", document, _DEPTH):

@@ -127,7 +127,7 @@ class Assessment(Struct, frozen=True):
     """The other problems that fail health."""
     state_differences: tuple[StateDifference, ...]
 
-    def add(self, finding: Finding, is_fatal: bool = False) -> "Assessment":
+    def add(self, finding: Finding, is_fatal: bool = False) -> Assessment:
         """Return the assessment with one more finding."""
         fatal = self.fatal | select_keys([finding]) if is_fatal else self.fatal
         return replace(self, findings=(*self.findings, finding), is_failed=self.is_failed or is_fatal, fatal=fatal)

@@ -234,7 +234,7 @@ def _format_processes(status: VenueStatus, processes: Sequence[_Process]) -> lis
         cells = (it.name, it.pid, it.state, status.releases.get(it.name), *deaths)
         rows.append(["-" if cell is None else str(cell) for cell in cells])
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return ["  ".join(map(str.ljust, row, widths, strict=True)).rstrip() for row in rows]
 
 
 def _describe_backup(status: VenueStatus, now: UtcNs) -> str:

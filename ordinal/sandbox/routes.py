@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from msgspec import Meta, Struct, field
 
@@ -47,7 +47,6 @@ from ordinal.sandbox.run_ids import RunIds
 from ordinal.sandbox.venue import SandboxVenue
 from ordinal.sandbox.wire import decode_text, from_wire_text
 
-_Table = TypeVar("_Table", bound=Table)
 _SIDE_NAMES = {f"{side:d}": side.name.lower() for side in Side}
 _SeqNum = Annotated[int, Meta(ge=1, le=10**15)]
 _Limit = Annotated[int, Meta(ge=1, le=1_000)]
@@ -419,7 +418,7 @@ def _read_json(body: bytes) -> dict[str, Any]:
     return values
 
 
-def _read_table(model: type[_Table], values: Keys, prefix: str) -> _Table:
+def _read_table[TableT: Table](model: type[TableT], values: Keys, prefix: str) -> TableT:
     try:
         return read_table(model, values)
     except InvalidKeysError as error:

@@ -156,7 +156,7 @@ class _LocalCluster:
             while True:
                 try:
                     status = await fetch_status(path)
-                except (OSError, ValueError):
+                except OSError, ValueError:
                     reason = silent
                 else:
                     if isinstance(status, NodeStatus) and status.open:

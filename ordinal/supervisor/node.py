@@ -115,7 +115,7 @@ async def check_node_stopped(operator: ProcessConfig, node: str) -> None:
     async with open_status_client(operator) as client:
         try:
             await client.fetch(name_supervisor(node))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return
     raise UsageError(f"--node {node}: is already running; stop it, or choose another node")
 

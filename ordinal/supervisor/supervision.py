@@ -258,5 +258,5 @@ async def _fetch_common_status(status_path: Path) -> _CommonStatus | None:
     """Decode only the common fields, because a restarted child may run a newer release than its supervisor."""
     try:
         return msgspec.json.decode(await read_status(status_path), type=_CommonStatus)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

@@ -111,7 +111,7 @@ async def _request_status(status_path: Path) -> bool | None:
     """Return whether the process has answered, or None if it does not listen."""
     try:
         await read_status(status_path, timeout_s=None)
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         return None
     except OSError:
         return False  # the listen backlog is full

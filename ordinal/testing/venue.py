@@ -1,5 +1,7 @@
 """A sandbox in a child process, for the duration of a test or of a test run."""
 
+from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+
 import json
 import os
 import re
@@ -143,7 +145,7 @@ class TemporaryVenue:
 
     # --- the member API
 
-    def open_client(self, participant: str, **options: Any) -> "Client":
+    def open_client(self, participant: str, **options: Any) -> Client:
         """Return a client that trades as a participant, which is created if it is new. Its name is also its token.
 
         `options` are those of Client. It outlasts a reset, and is closed with the venue or at the end of the test that
@@ -160,7 +162,7 @@ class TemporaryVenue:
         self._clients.add(client)
         return client
 
-    def list_clients(self) -> list["Client"]:
+    def list_clients(self) -> list[Client]:
         """Return the clients from `open_client` that are still in use."""
         return [*self._clients]
 

@@ -81,7 +81,7 @@ def build_wheel() -> Wheel:
     files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\nGenerator: ordinal\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
     files[f"{info}/entry_points.txt"] = _ENTRY_POINTS
     files[f"{info}/LICENSE"] = venue.read_text("licenses/LICENSE") or ""
-    files[f"{info}/RECORD"] = "".join(map(_format_record, files, files.values())) + f"{info}/RECORD,,\n"
+    files[f"{info}/RECORD"] = "".join(map(_format_record, files, files.values(), strict=True)) + f"{info}/RECORD,,\n"
     return Wheel(f"{_PACKAGE}-{version}-py3-none-any.whl", _compress(files))
 
 

@@ -5,7 +5,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from decimal import ROUND_HALF_UP, Context, Decimal, localcontext
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -45,8 +45,6 @@ MEMBER_LEDGER_WAIT_S = 4
 _SHORTEST_PAUSE_S = 0.01
 
 _CROSS_RATE = Context(prec=28)
-
-_Result = TypeVar("_Result")
 
 
 class Mark(NamedTuple):
@@ -277,7 +275,7 @@ class MonitorLedger:
         self._services = config.monitor.list_running("ledger")
         self._connections = LedgerConnections(config, self._services, _LEDGER_TIMEOUT_S)
 
-    async def read(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+    async def read[Result](self, request: Callable[[LedgerClient], Awaitable[Result]]) -> Result:
         """Run a query against a ledger service. Raises ApiError."""
         if not self._services:
             problem = "the config has no ledger service"

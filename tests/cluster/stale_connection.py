@@ -20,7 +20,7 @@ class StaleConnection:
         self._label = label
 
     @classmethod
-    async def open(cls, node: Node, label: int) -> "StaleConnection":
+    async def open(cls, node: Node, label: int) -> StaleConnection:
         """Log on at the node that is about to fail. `label` makes the ClOrdIDs unique."""
         return cls(await log_on(node, SESSION, 1, f"{LOGON}141=Y|"), label)
 

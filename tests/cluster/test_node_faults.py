@@ -228,7 +228,7 @@ def _describe_stall(node: Node) -> str:
 
 
 @asynccontextmanager
-async def trading_through_faults(cluster: Cluster, tmp_path: Path) -> AsyncIterator["FaultInjector"]:
+async def trading_through_faults(cluster: Cluster, tmp_path: Path) -> AsyncIterator[FaultInjector]:
     """Trade during the block. Then check that no order or report was lost or repeated."""
     await cluster.wait_until_healthy()
     token = await add_member_token(cluster.nodes["n3"])

@@ -20,7 +20,7 @@ from tests.kit.waiting import DEADLINE_S, wait_until
 from tests.tidy.sources import ROOT
 
 BASE = ROOT / "build" / "base-image"
-"""Debian with Python, from debootstrap. It replaces the Dockerfile's base image, so that no registry is needed."""
+"""Debian from debootstrap, with Python. It replaces the Dockerfile's base image, so that no registry is needed."""
 _CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 _UID = 10001
 _SUBNET = "10.99.0"
@@ -45,7 +45,7 @@ def build_image(storage: Path) -> Image:
     base = _run(*buildah, "from", "scratch")
     _run(*buildah, "add", base, BASE, "/")
     _run(*buildah, "add", base, _CERTIFICATES, _CERTIFICATES)
-    variables = {"PATH": "/usr/sbin:/usr/bin", "PIP_CERT": _CERTIFICATES}
+    variables = {"PATH": "/opt/python/bin:/usr/sbin:/usr/bin", "PIP_CERT": _CERTIFICATES}
     variables |= {name: os.environ[name] for name in ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT") if name in os.environ}
     _run(*buildah, "config", *(f"--env={name}={value}" for name, value in variables.items()), base)
     base_id = _run(*buildah, "commit", "--rm", "--format", "docker", base)

@@ -43,7 +43,7 @@ class Fork:
             self._connection.settimeout(timeout)
             try:
                 self.returncode = self._receive_number()
-            except (TimeoutError, BlockingIOError):
+            except TimeoutError, BlockingIOError:
                 raise subprocess.TimeoutExpired(self._command, timeout) from None
             self._connection.close()
         return self.returncode

@@ -1,7 +1,7 @@
 """Replays a decoder to compute the output that tests expect, and encodes its snapshots for comparison."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -12,10 +12,8 @@ from exchange.records.positions import Destination, Position, Record, StreamPosi
 from exchange.records.trading.rules import LATEST_RULES
 from tests.kit.records import rules_set
 
-AnyDecoder = TypeVar("AnyDecoder", bound=Decoder)
 
-
-def with_rules(decoder: AnyDecoder, rules: int = LATEST_RULES) -> AnyDecoder:
+def with_rules[AnyDecoder: Decoder](decoder: AnyDecoder, rules: int = LATEST_RULES) -> AnyDecoder:
     """Give a new decoder of a symbol partition its rules, without using a position. A log needs `rules_set` instead."""
     decoder.apply(0, "refdata", 0, 0, 0, encode(rules_set(rules)))
     return decoder

@@ -194,7 +194,7 @@ class AsyncFix(Engine):
     """asyncfix (asyncio). The application must log on and reconnect. It accepts no messages while disconnected."""
 
     class _Client(AsyncFIXClient):  # type: ignore[misc]
-        def __init__(self, engine: "AsyncFix", password: str, *settings: object) -> None:
+        def __init__(self, engine: AsyncFix, password: str, *settings: object) -> None:
             super().__init__(*settings)
             self._engine, self._password = engine, password
             self._decode, self._codec.decode = self._codec.decode, self._decode_whole
@@ -247,7 +247,7 @@ class AsyncFix(Engine):
             return False  # during a resend, asyncfix would give a new message an old MsgSeqNum
         try:
             await self._client.send_msg(FIXMessage(msg_type, dict(fields)))
-        except (FIXConnectionError, ConnectionError):
+        except FIXConnectionError, ConnectionError:
             return False
         return True
 

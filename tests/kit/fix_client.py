@@ -66,7 +66,7 @@ class FixClient:
         receive_buffer: int | None = None,
         address: str = "127.0.0.1",
         host: str = "127.0.0.1",
-    ) -> "FixClient":
+    ) -> FixClient:
         own = socket.socket()
         own.bind((address, 0))
         _opened.append(own)

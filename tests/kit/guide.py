@@ -111,7 +111,7 @@ class Terminal:
             yield greeting
 
 
-async def take_picture(page: "Page", name: str) -> None:
+async def take_picture(page: Page, name: str) -> None:
     """Replace docs/images/`name` with a screenshot of the page, but only in `make pictures`."""
     if os.environ.get("TAKE_PICTURES"):
         await page.screenshot(path=ROOT / "docs" / "images" / name)

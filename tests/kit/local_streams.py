@@ -5,7 +5,6 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.runtime.operating_system import listen_unix
@@ -26,7 +25,6 @@ from exchange.streams.local.storage.log_reader import LogReader, load_log, log_d
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from tests.kit.waiting import DEADLINE_S, until
 
-Client = TypeVar("Client", bound=StreamClient)
 ACCESS = (
     Access("writer", "sym-1", ("*",), ("tape", "orders/*")),
     Access("replica", "sym-1", ("*",), ("tape",)),
@@ -137,7 +135,7 @@ class Recorder:
 
     def subscribe(
         self, client: StreamClient, partition: str = "sym-1", interval_ms: int = 0, replica_group: str = ""
-    ) -> "Recorder":
+    ) -> Recorder:
         self.subscription = client.subscribe(
             partition, self, self.level, self.first, self.streams, self.wants, interval_ms, replica_group
         )
@@ -179,7 +177,7 @@ class Recorder:
 
 
 @asynccontextmanager
-async def started(connection: Client) -> AsyncIterator[Client]:
+async def started[Client: StreamClient](connection: Client) -> AsyncIterator[Client]:
     """Run a stream client of either engine. Its failure, if any, is left to the test."""
     connection.start()
     try:

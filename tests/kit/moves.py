@@ -31,7 +31,7 @@ class Place(NamedTuple):
     def is_cluster(self) -> bool:
         return 'engine = "jetstream"' in self.config.read_text()
 
-    def beside(self, name: str, text: str) -> "Place":
+    def beside(self, name: str, text: str) -> Place:
         """Return a place whose config has this text, and shares the credentials file."""
         config = self.config.with_name(f"{name}.toml")
         if "\ncredentials = " not in text:
@@ -39,11 +39,11 @@ class Place(NamedTuple):
         config.write_text(text)
         return Place(config, self.data.with_name(name), self.port_base)
 
-    def as_host(self, name: str) -> "Place":
+    def as_host(self, name: str) -> Place:
         """Return another data directory for this config of one host. Its second disk is named after it too."""
         return self.beside(name, self.config.read_text().replace(f"{self.data}-", f"{self.data.with_name(name)}-"))
 
-    def as_cluster(self, name: str, nodes: int, generation: int = 1) -> "Place":
+    def as_cluster(self, name: str, nodes: int, generation: int = 1) -> Place:
         """Return the cluster that this config of one host becomes, with a server on each node."""
         text = _HOST_KEYS.sub("", self.config.read_text()).replace("[venue]\n", '[venue]\nengine = "jetstream"\n', 1)
         text += f"\n[jetstream]\ngeneration = {generation}\nreplicas = {nodes}\n"

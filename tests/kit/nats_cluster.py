@@ -96,7 +96,7 @@ class NatsCluster:
         self._processes[name].send_signal(signal.SIGCONT)
 
     @contextmanager
-    def running(self) -> Iterator["NatsCluster"]:
+    def running(self) -> Iterator[NatsCluster]:
         """Start all servers, and kill them on exit."""
         try:
             for name in self.names:

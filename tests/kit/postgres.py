@@ -30,7 +30,7 @@ class PostgresServer:
         self._schemas = 0
         self._process: subprocess.Popen | None = None
 
-    def __enter__(self) -> "PostgresServer":
+    def __enter__(self) -> PostgresServer:
         if _USER:
             shutil.chown(self.directory, "postgres")
             shutil.chown(self._sockets, "postgres")

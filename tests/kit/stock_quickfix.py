@@ -32,7 +32,7 @@ def settings(version: Version, tls: Path | None, dictionaries: Path, overrides: 
 
 
 class _Application(quickfix.Application):  # type: ignore[misc]
-    def __init__(self, client: "StockClient") -> None:
+    def __init__(self, client: StockClient) -> None:
         super().__init__()
         self._client = client
 
@@ -112,7 +112,7 @@ class StockClient:
         self._logs = [quickfix.FileLogFactory(str(extra["FileLogPath"]))] if "FileLogPath" in extra else []
         self._initiator = initiator(self._application, self._stores, self._settings, *self._logs)
 
-    def __enter__(self) -> "StockClient":
+    def __enter__(self) -> StockClient:
         self._initiator.start()
         self.wait_for("logon")  # QuickFIX retries until its MsgSeqNum is accepted
         return self

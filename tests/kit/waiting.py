@@ -3,15 +3,13 @@
 import asyncio
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 DEADLINE_S = 60
 POLL_S = 0.05
 """The interval for state that is in another process."""
-T = TypeVar("T")
 
 
-def wait_until(read: Callable[[], T], is_done: Callable[[T], object] = bool, interval_s: float = POLL_S) -> T:
+def wait_until[T](read: Callable[[], T], is_done: Callable[[T], object] = bool, interval_s: float = POLL_S) -> T:
     """Return the first value that satisfies `is_done`. Fail with the last one at the deadline."""
     deadline = time.monotonic() + DEADLINE_S
     while not is_done(found := read()):

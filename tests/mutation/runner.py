@@ -32,7 +32,7 @@ class Runner:
     A mutant survives if no test has failed after `limit_s` seconds of CPU time. The test in progress is completed.
     """
 
-    def __init__(self, coverage: Coverage, scratch: Path, limit_s: float, then: Callable[["Runner"], None]) -> None:
+    def __init__(self, coverage: Coverage, scratch: Path, limit_s: float, then: Callable[[Runner], None]) -> None:
         self._coverage = coverage
         self._scratch = scratch
         self._limit_s = limit_s

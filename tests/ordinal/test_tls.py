@@ -167,7 +167,7 @@ def greeted(venue: RunningVenue, context: ssl.SSLContext) -> bool:
             context.wrap_socket(plain, server_hostname="127.0.0.1") as connection,
         ):
             return connection.recv(1) != b""
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

@@ -265,7 +265,7 @@ class Trial:
         await self._check_engine(self.drop_copy)
         assert (self._witness.flagged, self._witness.unflagged_repeats) == (0, [])
 
-    async def check_orderly_end(self, engine: Engine, end: "Interruption", fills: int) -> None:
+    async def check_orderly_end(self, engine: Engine, end: Interruption, fills: int) -> None:
         """End a connection in order while reports and a Reject are on their way, and check that none comes twice."""
         await self.check()
         repeats, earlier = engine.repeats, len(engine.session_messages)

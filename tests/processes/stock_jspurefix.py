@@ -15,7 +15,7 @@ NODE_ENVIRONMENT = {"NODE_PATH": str(_INSTALLED / "node_modules"), "UV_THREADPOO
 def require_jspurefix() -> None:
     if shutil.which("node") is None or not (_INSTALLED / ".installed").exists():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
-        report("jspurefix is not installed (install npm; `make test-long` then installs it)")
+        report("jspurefix is not installed (install Node.js 26; `make test-long` then installs it)")
 
 
 def read_settings(port: int, session: str) -> str:

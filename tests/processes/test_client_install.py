@@ -162,7 +162,7 @@ def test_the_client_needs_nothing_of_posix(student: Environment, url: str) -> No
     assert student.run("-c", WITHOUT_POSIX, url) == "True BETA\n"
 
 
-@pytest.mark.parametrize(("platform", "python"), [("win_amd64", "3.11"), ("macosx_11_0_arm64", "3.14")])
+@pytest.mark.parametrize(("platform", "python"), [("win_amd64", "3.14"), ("macosx_11_0_arm64", "3.15")])
 def test_the_dependencies_have_wheels_for_other_systems(
     wheel_url: str, tmp_path: Path, platform: str, python: str
 ) -> None:

@@ -211,7 +211,7 @@ async def is_open(place: Place) -> bool:
             async with connect(address, OBSERVER) as connection:
                 await until(lambda: connection.connected)
                 await NatsLogReader(connection, "command").fetch_info()
-    except (CommandError, ConnectionError, LogError):
+    except CommandError, ConnectionError, LogError:
         return False
     return True
 

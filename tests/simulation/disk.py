@@ -186,7 +186,7 @@ class SimulatedDisk(Disk):
         self._waited_ns = 0
         self.active_worker: SimulatedWorker | None = None
 
-    def worker(self) -> "SimulatedWorker":  # type: ignore[override]
+    def worker(self) -> SimulatedWorker:  # type: ignore[override]
         return SimulatedWorker(self, self._process)
 
     def now_ns(self) -> int:

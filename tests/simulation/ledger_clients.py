@@ -106,7 +106,7 @@ class LedgerUser:
             self.attempts.update(references)
             try:
                 return await service.submit(batch, wait)
-            except (UnavailableError, OverloadedError):
+            except UnavailableError, OverloadedError:
                 self.attempts.subtract(references)
                 raise
 

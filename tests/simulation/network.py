@@ -30,7 +30,7 @@ class _Socket:
 class Endpoint(asyncio.Transport):
     """One process's end of a connection."""
 
-    def __init__(self, process: SimulatedProcess, network: "Network") -> None:
+    def __init__(self, process: SimulatedProcess, network: Network) -> None:
         super().__init__({"socket": _Socket})
         self.process = process
         self.protocol: asyncio.Protocol

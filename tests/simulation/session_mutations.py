@@ -171,7 +171,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
     """Gap-fill, during a resend, any report that has not yet been republished in the new epoch."""
     original = Replayer._messages_of
 
-    async def messages_of(self: Replayer, runs: Any, request: Any) -> AsyncGenerator[Any, None]:
+    async def messages_of(self: Replayer, runs: Any, request: Any) -> AsyncGenerator[Any]:
         try:
             async for message in original(self, runs, request):
                 yield message

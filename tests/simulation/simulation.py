@@ -189,7 +189,9 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
     _run_until(
         venue,
         "a new feed heartbeat on every drop copy",
-        lambda: all(map(int.__lt__, feed_heartbeats, (copy.feed_heartbeats for copy in venue.drop_copies))),
+        lambda: all(
+            map(int.__lt__, feed_heartbeats, (copy.feed_heartbeats for copy in venue.drop_copies), strict=True)
+        ),
     )
     # A reset of sequence numbers can take effect this late, and its client then needs time to log on again.
     _run_until(venue, "every client is in sync again", venue.is_caught_up)

@@ -62,8 +62,6 @@ _ROUND = (
     (b"F", b"11=%(id)b-H|41=%(id)b-C|54=1|55=ALFA|60=20260105-09:00:00|"),
 )
 """Four orders that rest, a replace, two orders that trade, and a cancel. Each counts as one order."""
-_COMPREHENSIONS = ("<listcomp>", "<dictcomp>", "<setcomp>")
-"""These are calls only in Python 3.11."""
 
 
 @contextmanager
@@ -73,7 +71,7 @@ def count_calls(world: World) -> Iterator[Counter[str]]:
 
     def on_call(frame: FrameType, *_: object) -> None:
         is_product = frame.f_globals.get("__name__", "").partition(".")[0] in PACKAGES
-        if is_product and frame.f_code.co_name not in _COMPREHENSIONS and world.running is not None:
+        if is_product and world.running is not None:
             calls[world.running.name] += 1
 
     previous = sys.gettrace()

@@ -59,7 +59,7 @@ class WallClock(Protocol):
 class SimulatedProcess:
     """One instance of a simulated process. A restart creates another with the same name."""
 
-    def __init__(self, world: "World", name: str, clock: WallClock) -> None:
+    def __init__(self, world: World, name: str, clock: WallClock) -> None:
         self.world = world
         self.name = name
         self.clock = clock
@@ -105,7 +105,7 @@ class SimulatedProcess:
 class World:
     """The event scheduler. `escaped` is the first exception to reach an event loop, which is always a failure."""
 
-    network: "Network"
+    network: Network
 
     def __init__(self, seed: int) -> None:
         self.seed = seed

@@ -41,7 +41,8 @@ def list_ranges() -> list[tuple[Requirement, Version]]:
 
 def test_tested_versions_are_within_the_ranges() -> None:
     outside = [it.name for it, tested in list_ranges() if not it.specifier.contains(tested, prereleases=True)]
-    assert outside == ["cryptography"], "run `make lock`"  # that range is only for Intel Macs
+    only_for_intel_macs = ["argon2-cffi-bindings", "cryptography", "lazy-object-proxy"]
+    assert outside == only_for_intel_macs, "run `make lock`"
 
 
 def test_no_range_allows_the_next_incompatible_release() -> None:

@@ -80,7 +80,7 @@ _DIGESTS_KEPT = 16
 Encode = Callable[[Iterable[Part], Reusable], Awaitable[Sequence[EncodedPart]]]
 
 
-def encode_in_process(parts: Iterable[Part], reusable: Reusable) -> "asyncio.Future[list[EncodedPart]]":
+def encode_in_process(parts: Iterable[Part], reusable: Reusable) -> asyncio.Future[list[EncodedPart]]:
     """Encode like `encode_in_child`, but in this process, for a state so small that a fork would be slower."""
     encoded: asyncio.Future[list[EncodedPart]] = asyncio.get_running_loop().create_future()
     encoded.set_result([encode_part(part, reusable) for part in parts])

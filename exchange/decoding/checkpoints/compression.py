@@ -52,12 +52,12 @@ def compress_changes(base: bytes, content: bytes) -> bytes | None:
     return _append(frame, content) if _append(frame, earlier) == base else None
 
 
-def _open_frame(base_bytes: int) -> "zstandard.ZstdCompressionObj":
+def _open_frame(base_bytes: int) -> zstandard.ZstdCompressionObj:
     """Start a frame whose compression window is large enough to reach the base, even if the part doubles in size."""
     window_log = max(zstandard.WINDOWLOG_MIN, min(base_bytes.bit_length() + 1, _MAX_WINDOW_LOG))
     parameters = zstandard.ZstdCompressionParameters.from_level(_LEVEL, window_log=window_log, enable_ldm=True)
     return zstandard.ZstdCompressor(compression_params=parameters).compressobj()
 
 
-def _append(frame: "zstandard.ZstdCompressionObj", content: bytes) -> bytes:
+def _append(frame: zstandard.ZstdCompressionObj, content: bytes) -> bytes:
     return frame.compress(content) + frame.flush(zstandard.COMPRESSOBJ_FLUSH_BLOCK)

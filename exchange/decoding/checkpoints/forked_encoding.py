@@ -47,7 +47,7 @@ class ChildFailedError(Exception):
     """The child process could not be started, exited before writing the whole snapshot, or was stuck."""
 
 
-def encode_in_child(parts: Iterable[Part], reusable: Reusable = NO_REUSE) -> "asyncio.Future[list[EncodedPart]]":
+def encode_in_child(parts: Iterable[Part], reusable: Reusable = NO_REUSE) -> asyncio.Future[list[EncodedPart]]:
     """Fork now and return a future for the parts, in order.
 
     The future raises ChildFailedError if the child does not finish. Cancelling it kills the child.
@@ -70,8 +70,7 @@ def _fork(parts: Iterable[Part], reusable: Reusable) -> tuple[int, int]:
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         with warnings.catch_warnings():
-            # Silence the warning of Python 3.12 and later that a fork can deadlock on another thread's lock. This child
-            # takes no such lock.
+            # Silence the warning that a fork can deadlock on another thread's lock. This child takes no such lock.
             warnings.filterwarnings("ignore", r".* is multi-threaded, use of fork\(\)", DeprecationWarning)
             child = os.fork()
             if child == 0:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from heapq import merge
 from itertools import islice, pairwise
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from exchange.decoding.checkpoints.compression import Compressed
 from exchange.decoding.checkpoints.stored_snapshot import (
@@ -32,7 +32,6 @@ from exchange.runtime.reasons import reason_of
 from exchange.streams.api import History, LogError, ReadGapError, StreamClient
 from exchange.telemetry.log import Logger, logger
 
-_State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024
 """The longest gap between two snapshots, in records, that `LoggedSnapshots` reads. It seeks past a longer gap."""
 
@@ -46,9 +45,6 @@ class Restorable(Protocol):
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Load a snapshot. Raises ValueError if it has another format."""
-
-
-DecoderT = TypeVar("DecoderT", bound=Restorable)
 
 
 class LoggedCheckpoint(NamedTuple):
@@ -69,7 +65,9 @@ class LoggedCheckpoint(NamedTuple):
         return snapshot_stream(named.decoder, named.partition, named.tag)
 
 
-def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
+def restore_nearest[DecoderT: Restorable](
+    log: History, make: Callable[[], DecoderT], partition: str, end: End
+) -> tuple[DecoderT, Cut]:
     """Restore a decoder from the latest checkpoint whose input end is at most `end`. Return the decoder and its cut.
 
     The checkpoint may be of any replica. If its snapshot is corrupt, removed or unreadable by this version, a few
@@ -86,7 +84,7 @@ def list_nearest(log: History, kind: str, partition: str, end: End) -> Iterator[
     return islice(nearest, len(replicas) * CHECKPOINTS_KEPT)
 
 
-def restore_first_usable(
+def restore_first_usable[DecoderT: Restorable](
     log: History, make: Callable[[], DecoderT], checkpoints: Iterable[LoggedCheckpoint]
 ) -> tuple[DecoderT, Cut, LoggedCheckpoint | None]:
     """Restore a decoder from the first usable of `checkpoints`. Return the decoder, its cut and that checkpoint.
@@ -99,7 +97,7 @@ def restore_first_usable(
             parts = LoggedSnapshots(log, checkpoint.snapshot_stream).read_changed(checkpoint.checkpoint_record)
             decoder.restore(decompress_parts(parts))
             return decoder, read_cut(checkpoint.checkpoint_record, parts), checkpoint
-        except (ValueError, LogError):
+        except ValueError, LogError:
             continue
     return make(), Cut(End(0), {}), None
 
@@ -249,13 +247,13 @@ class LoggedSnapshots:
         return [self._payloads[position] for position in range(first, first + count)]
 
 
-async def restore_latest_parts(
+async def restore_latest_parts[State](
     clients: Mapping[str, StreamClient],
     kind: str,
     partition: str,
     names: Container[str],
-    restore: Callable[[Mapping[str, bytes]], _State],
-) -> tuple[_State | None, Cut]:
+    restore: Callable[[Mapping[str, bytes]], State],
+) -> tuple[State | None, Cut]:
     """Call `restore` with some parts of a decoder's latest usable checkpoint. Return its result and the cut.
 
     `names` selects the parts. If the snapshot is unusable, or `restore` raises ValueError, the previous checkpoint of

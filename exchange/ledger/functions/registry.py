@@ -57,7 +57,7 @@ class FunctionRegistry:
         else:
             self._binaries[name] = binary
 
-    def load(self, name: str) -> "Sandbox":
+    def load(self, name: str) -> Sandbox:
         """Return the compiled module of a registered function."""
         if name not in self._sandboxes:
             self._sandboxes[name] = compile_module(self._binaries[name])
@@ -78,7 +78,7 @@ class FunctionRegistry:
                 self._binaries[name] = binary
 
 
-def compile_module(binary: bytes) -> "Sandbox":
+def compile_module(binary: bytes) -> Sandbox:
     """Validate and compile a binary, importing wasmtime on first use. Raises InvalidFunctionError."""
     from exchange.ledger.functions.sandbox import Sandbox
 

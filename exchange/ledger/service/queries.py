@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from contextlib import suppress
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from exchange.ledger.holdings import Holding
 from exchange.ledger.service.errors import (
@@ -50,9 +50,6 @@ _SCANNED_KEYS = 2_000
 ValueKey = tuple[str, str, int]
 """The (account, asset, key) of a value in a function's state."""
 
-_Item = TypeVar("_Item")
-_Cursor = TypeVar("_Cursor")
-_Key = TypeVar("_Key", str, ValueKey)
 LEDGER_PAGE_SIZE = 1_000
 """The largest `limit` of a paged query."""
 
@@ -156,14 +153,14 @@ class Balance(NamedTuple):
         return self.total - self.held - self.reserved - self.collateral
 
 
-class QueryPage(NamedTuple, Generic[_Item, _Cursor]):
+class QueryPage[Item, Cursor](NamedTuple):
     """One page of a result.
 
     To get the next page, pass `next` as the query's argument `after` or `start`. On the last page, `next` is None.
     """
 
-    items: list[_Item]
-    next: _Cursor | None
+    items: list[Item]
+    next: Cursor | None
 
 
 class LedgerQueries:
@@ -379,9 +376,9 @@ class LedgerQueries:
             next_id = earlier
         return QueryPage(found, next_id or None)
 
-    async def _select(
-        self, keys: Collection[_Key], after: _Key | None, limit: int, is_wanted: Callable[[_Key], bool] = bool
-    ) -> QueryPage[_Key, _Key]:
+    async def _select[Key: (str, ValueKey)](
+        self, keys: Collection[Key], after: Key | None, limit: int, is_wanted: Callable[[Key], bool] = bool
+    ) -> QueryPage[Key, Key]:
         """Return the next page of `keys` in ascending order, by scanning all of them.
 
         A sorted index would avoid the scan, but would slow down every update, and listings are rare. The scan yields to
@@ -389,9 +386,9 @@ class LedgerQueries:
         left out of the page.
         """
         self._check_limit(limit)
-        found: list[_Key] = []
+        found: list[Key] = []
 
-        def scan(some: list[_Key]) -> None:
+        def scan(some: list[Key]) -> None:
             found.extend([key for key in some if (after is None or key > after) and is_wanted(key)])
             found.sort()
             del found[limit + 1 :]

@@ -1,7 +1,6 @@
 """The transactor: turns the input records of the clearing partition into transactions."""
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -71,7 +70,6 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 VERSION = 10
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
-_Record = TypeVar("_Record")
 _Outcome = tuple[Status, Details]
 _OK = Status.OK  # looking up an enum member is slow
 
@@ -470,7 +468,7 @@ class Transactor:
             self._follow_debits(transaction, builder.is_within_budgets)
 
 
-def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:
+def _decode[Record](decoder: Callable[[bytes], Record], payload: bytes) -> Record:
     record = try_decode(decoder, payload)
     if record is None:
         raise RejectedError(*_MALFORMED)

@@ -4,7 +4,7 @@ Checks follow the reject precedence of docs/reference/rules.md: if several fail,
 on orders to order_limits.py, so that it applies to both new orders and replaces.
 """
 
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec import structs
 
@@ -84,8 +84,6 @@ _OVERTAKEN = Reject(RejectReason.CREDIT_UNAVAILABLE, "a later replace was refuse
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL})
 
 _TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
-
-_Change = TypeVar("_Change", bound=ChangeRequest)
 
 
 class OrdersInScope(NamedTuple):
@@ -540,7 +538,9 @@ def _find_target(ids: ClOrdIds | None, request: ChangeRequest) -> ResolvedOrder 
     return target
 
 
-def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_Change, ResolvedOrder | None]:
+def _follow_rejected_replace[Change: ChangeRequest](
+    ids: ClOrdIds | None, request: Change
+) -> tuple[Change, ResolvedOrder | None]:
     """Find the order that a request means if its OrigClOrdID is the ClOrdID of a rejected cancel/replace.
 
     A member may refer to its latest replace before it learns of the reject (FIX 4.4 vol. 4, order state change

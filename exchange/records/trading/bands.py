@@ -43,7 +43,7 @@ class Band(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknow
     follows_bps: int | None
     max_price: int | None
 
-    def follow(self, price: int) -> "Band":
+    def follow(self, price: int) -> Band:
         """Return the band after a trade at a price in ticks."""
         if self.follows_bps is None:
             return self

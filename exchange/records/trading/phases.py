@@ -46,7 +46,7 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
             time = max(transition, local - offset)
         return time
 
-    def between(self, start: UtcSeconds, end: UtcSeconds) -> "ZoneOffsets":
+    def between(self, start: UtcSeconds, end: UtcSeconds) -> ZoneOffsets:
         """Return the offsets from `start` to `end` inclusive."""
         earlier = [offset for time, offset in self.transitions if time <= start]
         transitions = tuple((time, offset) for time, offset in self.transitions if start < time <= end)

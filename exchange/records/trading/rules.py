@@ -35,8 +35,8 @@ class RuleChange:
     @overload
     def __get__(self, rules: None, owner: type) -> Self: ...
     @overload
-    def __get__(self, rules: "Rules", owner: type) -> bool: ...
-    def __get__(self, rules: "Rules | None", owner: type) -> Self | bool:
+    def __get__(self, rules: Rules, owner: type) -> bool: ...
+    def __get__(self, rules: Rules | None, owner: type) -> Self | bool:
         if rules is None:
             return self
         is_included = rules >= self.since
@@ -49,7 +49,7 @@ class RuleChange:
         raise TypeError(f"Rules.{self._name} is a row of the table; ask a venue's rules, as in `rules.{self._name}`")
 
     @property
-    def since(self) -> "Rules":
+    def since(self) -> Rules:
         """The earliest rules that include this change."""
         return Rules["RELEASE_" + self._release.replace(".", "_")]
 

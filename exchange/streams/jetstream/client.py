@@ -546,7 +546,7 @@ class Ownership:
     async def _answer_probe(self, request: bytes) -> bytes:
         try:
             probe = msgspec.msgpack.decode(request, type=_Probe)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             return _HELD
         publication = self._find_publication(probe.partition, probe.stream)
         if publication is not None and publication.is_released:

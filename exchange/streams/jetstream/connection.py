@@ -441,7 +441,7 @@ class Connection:
                 outgoing, self._outgoing = self._outgoing, []
                 for subject, payload, reply, headers in outgoing:
                     await client.publish(subject, payload, reply, headers)
-            except (OSError, NatsError):
+            except OSError, NatsError:
                 if client.is_connected:
                     raise
             except RuntimeError:  # uvloop has closed the socket, and nats-py has not noticed yet

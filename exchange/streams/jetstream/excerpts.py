@@ -192,7 +192,7 @@ async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedApp
     data = await log.fetch_content(excerpt.sequence)
     try:
         return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(EXCERPT)), type=list[PlacedAppend])
-    except (zstandard.ZstdError, msgspec.DecodeError):
+    except zstandard.ZstdError, msgspec.DecodeError:
         return []
 
 

@@ -251,5 +251,5 @@ def decode_index_entry(data: bytes) -> PartitionFold | None:
     """Decode an index entry, or return None if it is malformed."""
     try:
         return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(_TRIMMED)), type=PartitionFold)
-    except (zstandard.ZstdError, msgspec.DecodeError):
+    except zstandard.ZstdError, msgspec.DecodeError:
         return None

@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
 
 from exchange.records.partitions import COMMAND
 from exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
@@ -47,7 +46,6 @@ batch.
 _UNAVAILABLE_S = 15.0
 """The seconds for which a read is retried after a ConnectionError. This is longer than a leader election takes."""
 _RETRY_S, _CONNECTING_S = 0.1, 0.002
-_Result = TypeVar("_Result")
 
 
 class FoldedHistory(ABC):
@@ -329,7 +327,7 @@ class _Worker:
         if threading.current_thread() is not self._thread:
             self._thread.join()
 
-    async def read(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> _Result:
+    async def read[Result](self, partition: str, read: Callable[[NatsLogReader], Awaitable[Result]]) -> Result:
         connection, deadline = self._connection, self.loop.time() + _UNAVAILABLE_S
         if partition not in self._logs:
             self._logs[partition] = NatsLogReader(connection, partition)
@@ -346,13 +344,13 @@ class _Worker:
         raise LogError(str(connection.failed.exception()))
 
 
-class PendingRead(Generic[_Result]):
+class PendingRead[Result]:
     """The future result of a read that runs on the background thread."""
 
-    def __init__(self, future: Future[_Result]) -> None:
+    def __init__(self, future: Future[Result]) -> None:
         self._future = future
 
-    def result(self) -> _Result:
+    def result(self) -> Result:
         """Wait for the result. Raises LogError, which is `retryable` if the cluster is unavailable."""
         return self._future.result()
 
@@ -375,11 +373,11 @@ class ReaderThread:
         """
         weakref.finalize(self, _stop_workers, self._workers)
 
-    def __reduce__(self) -> tuple[type["ReaderThread"], tuple[JetStreamAddress, str]]:
+    def __reduce__(self) -> tuple[type[ReaderThread], tuple[JetStreamAddress, str]]:
         """Pickle only the settings, so that a history can be sent to another process and start a thread there."""
         return ReaderThread, (self._address, self._process)
 
-    def submit(self, partition: str, read: Callable[[NatsLogReader], Awaitable[_Result]]) -> PendingRead[_Result]:
+    def submit[Result](self, partition: str, read: Callable[[NatsLogReader], Awaitable[Result]]) -> PendingRead[Result]:
         """Start to run `read` on the background thread. After a ConnectionError, it is retried for a limited time."""
         if not self._workers:
             self._workers.append(_Worker(self._address, self._process))

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from nats.aio.msg import Msg
@@ -84,7 +83,6 @@ _SUMMARIES = "summaries"
 The subject is built with `Subjects.owner`, with this token in place of the instance ID. Every NATS user may already
 publish on the `owner` subjects, so summaries need no permission of their own.
 """
-_Result = TypeVar("_Result")
 log = logger()
 
 
@@ -424,7 +422,7 @@ class Indexer:
             while not self._tailers[name].is_open:
                 await self._tailers[name].known.wait_for_change()
 
-    async def _retry(self, check: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _retry[Result](self, check: Callable[[], Awaitable[Result]]) -> Result:
         """Check that the NATS server is usable, and then return the result of `check`. Raises LogError.
 
         Both steps are retried after a transient error.

@@ -165,7 +165,7 @@ def decode_floor(data: bytes) -> Floor | None:
     """Decode a floor, or return None if it is malformed."""
     try:
         return msgspec.msgpack.decode(zstandard.decompress(data), type=Floor)
-    except (zstandard.ZstdError, msgspec.DecodeError):
+    except zstandard.ZstdError, msgspec.DecodeError:
         return None
 
 

@@ -13,7 +13,6 @@ from contextlib import closing
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -71,7 +70,6 @@ RECHECK_PARTS, RECHECK_BATCHES = 30, 256
 
 Each backup compares 1/RECHECK_PARTS of the previously saved messages, but at most RECHECK_BATCHES batches.
 """
-_Result = TypeVar("_Result")
 
 
 class LogsExistError(LogError):
@@ -93,12 +91,12 @@ class Transfer:
         self._wait_s = wait_s
         self._in_flight = asyncio.Semaphore(_MAX_IN_FLIGHT)
 
-    async def _transfer(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _transfer[Result](self, request: Callable[[], Awaitable[Result]]) -> Result:
         """Run a bulk read or write with retries. First wait until fewer than _MAX_IN_FLIGHT others are running."""
         async with self._in_flight:
             return await self._retry(request)
 
-    async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _retry[Result](self, request: Callable[[], Awaitable[Result]]) -> Result:
         """Run a request, and retry it after transient errors for up to `wait_s`.
 
         Raises LogError. Its `retryable` flag is set if the cluster was unavailable. If this process has tried to
@@ -122,7 +120,7 @@ class Transfer:
         """
         return await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
 
-    async def _for_each_log(self, work: Callable[[NatsLogReader], Awaitable[_Result]]) -> dict[str, _Result]:
+    async def _for_each_log[Result](self, work: Callable[[NatsLogReader], Awaitable[Result]]) -> dict[str, Result]:
         """Run `work` on all logs concurrently, and return its results by partition. An error cancels the rest."""
         tasks = [start_awaited(work(log)) for log in self._logs.values()]
         try:

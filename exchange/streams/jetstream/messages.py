@@ -107,7 +107,7 @@ def decode_attempt(data: bytes) -> Attempt | None:
     """Decode a message, or return None if it is malformed."""
     try:
         attempt: Attempt = _decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     return attempt
 

@@ -46,10 +46,10 @@ class Sender(Protocol):
 
     record_bytes: int
 
-    def schedule(self, publication: "JetStreamPublication") -> None:
+    def schedule(self, publication: JetStreamPublication) -> None:
         """Send a publication's unsent records soon."""
 
-    def report_difference(self, publication: "JetStreamPublication", position: int) -> None:
+    def report_difference(self, publication: JetStreamPublication, position: int) -> None:
         """Report that the stream's record at `position` differs from the one that this replica has computed."""
 
     def fail(self, error: Exception) -> None:

@@ -106,7 +106,7 @@ class Origin(msgspec.Struct, array_like=True, frozen=True):
     last: int
     rechecked: int = 0
 
-    def continues(self, earlier: "Origin | None") -> bool:
+    def continues(self, earlier: Origin | None) -> bool:
         """Return whether this backup can reuse the files of an earlier backup.
 
         It cannot if the cluster has been restored since then, or if retention has raised the floor. Either event

@@ -96,7 +96,7 @@ class SavedLogWriter:
             self._write(time, MessageKind.FLOOR, first, 0)
             self._add_to_index(time, parts, 0)
 
-    def resume(self, previous: "SavedLog") -> list[Path]:
+    def resume(self, previous: SavedLog) -> list[Path]:
         """Start an incremental backup that continues `previous`.
 
         Return the files of `previous` that are reused. The caller must add them to the new backup.

@@ -46,13 +46,13 @@ _ENTRY_BYTES = 16
 class Writer(Protocol):
     """A client connection that writes a stream. Writers are compared by identity."""
 
-    def mark_progress(self, appender: "Appender", streams: "dict[Stream, None]") -> None:
+    def mark_progress(self, appender: Appender, streams: dict[Stream, None]) -> None:
         """Note that the ends or durable ends of these streams have advanced."""
 
-    def notify_wanted(self, appender: "Appender", stream: "Stream") -> None:
+    def notify_wanted(self, appender: Appender, stream: Stream) -> None:
         """Tell the owner that another process wants the stream. The owner may release the stream if it is unused."""
 
-    def fence_out(self, appender: "Appender", stream: "Stream") -> None:
+    def fence_out(self, appender: Appender, stream: Stream) -> None:
         """Tell this writer that the stream has a new owner, and drop this writer's further records for the stream."""
 
 

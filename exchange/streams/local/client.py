@@ -17,7 +17,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar, cast
+from typing import cast
 
 from msgspec.msgpack import Decoder, decode
 
@@ -105,7 +105,6 @@ over those streams. If the batch were small, each stream would get a run of only
 """
 _BLOCK = int(FrameType.BLOCK)
 _decode_appended = Decoder(replies.Appended).decode
-_Reply = TypeVar("_Reply", bound=replies.Reply)
 _ClaimResult = asyncio.Future[replies.Failed | None]
 _CLAIM_REJECTIONS = frozenset(map(str, ClaimRejectReason))
 log = logger()
@@ -740,7 +739,7 @@ class LocalClient(asyncio.Protocol):
         )
 
 
-def _expect(reply: replies.Reply, expected: type[_Reply]) -> _Reply:
+def _expect[Reply: replies.Reply](reply: replies.Reply, expected: type[Reply]) -> Reply:
     """Return a reply of the expected type, or raise the error that a FAILED reply reports."""
     if isinstance(reply, expected):
         return reply

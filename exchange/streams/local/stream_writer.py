@@ -32,10 +32,10 @@ class WriterConnection(Protocol):
     run_bytes: int
     """The maximum encoded size of a run, chosen so that the run fits in a frame. A single record may exceed it."""
 
-    def schedule_flush(self, writer: "StreamWriter", size: int) -> None:
+    def schedule_flush(self, writer: StreamWriter, size: int) -> None:
         """Send the writer's unsent runs, which have grown by `size` bytes, by the end of this event loop iteration."""
 
-    def send_yield(self, writer: "OwnedWriter") -> None:
+    def send_yield(self, writer: OwnedWriter) -> None:
         """Send all unsent runs, then a YIELD for the writer's stream."""
 
     async def wait_for_progress(self) -> None:

@@ -1,7 +1,5 @@
 """The sequencer's state for its readers: what each one is sent, and which are served at once. Sans-I/O."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -74,7 +74,7 @@ class GroupDefinition(NamedTuple):
 
     delimiter: bytes
     tags: frozenset[bytes]
-    groups: "Mapping[bytes, GroupDefinition]"
+    groups: Mapping[bytes, GroupDefinition]
     requires_delimiter: bool = True
 
 

@@ -39,7 +39,7 @@ class MessagePart(NamedTuple):
 
     tag: int
     required: bool
-    parts: "tuple[MessagePart, ...]" = ()
+    parts: tuple[MessagePart, ...] = ()
 
 
 class Message(NamedTuple):

@@ -103,13 +103,13 @@ class ReportStream:
     name: str
     number: int
     end: int
-    live: "dict[str, Recipient]"
+    live: dict[str, Recipient]
     """The participant's live order-entry sessions, by name."""
     logged_on: dict[str, SessionContext]
     """The participant's order-entry sessions that are logged on at this gateway, whether or not they are live."""
-    watched: "dict[str, ConnectionStateCallback]"
+    watched: dict[str, ConnectionStateCallback]
     """Sessions that are logging on and waiting for connection state reports."""
-    drop_copies: "dict[SessionContext, DropCopyCallback]"
+    drop_copies: dict[SessionContext, DropCopyCallback]
     """The live drop copy sessions that cover the participant."""
     dates: TradeDates = UTC_DATES
     symbol_partition_name: str = field(init=False)

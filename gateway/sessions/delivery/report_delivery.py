@@ -48,11 +48,11 @@ class ReportRenderer(Protocol):
         An example is the list of the session's live orders that follows a Logon.
         """
 
-    def subscribe(self, delivery: "ReportDelivery", dispatcher: ReportDispatcher, participant: str) -> None:
+    def subscribe(self, delivery: ReportDelivery, dispatcher: ReportDispatcher, participant: str) -> None:
         """Add the session to a participant's live readers."""
 
     def render_backlog(
-        self, delivery: "ReportDelivery", stream: ReportStream, first: int, records: Records, unsent: int
+        self, delivery: ReportDelivery, stream: ReportStream, first: int, records: Records, unsent: int
     ) -> int:
         """Send the messages for `records`, which start at position `first`. Return how many records were processed.
 
@@ -62,7 +62,7 @@ class ReportRenderer(Protocol):
     def render_resend(self, run: ReportRun, position: int, record: UserStreamPayload, dialect: str) -> Message:
         """Render a record as it was first sent, without PossResend(97)."""
 
-    async def send_requested(self, delivery: "ReportDelivery", is_idle: bool) -> bool:
+    async def send_requested(self, delivery: ReportDelivery, is_idle: bool) -> bool:
         """Do the next step of any work besides the backlog. Return whether there was such work.
 
         An example of such work is a replay that a drop-copy client has requested. This method is called after each

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from exchange.hosting.local_storage import has_run, load_retirement
 from exchange.hosting.pending_commands import (
@@ -45,8 +44,6 @@ from ordinal.history.venue_log import explain_stop, read_entities, read_log
 
 _LOG_TIMEOUT_S = 10.0
 """The timeout for reading the log of a stopped venue. The pending command is stored or removed before that read."""
-
-_Result = TypeVar("_Result")
 
 
 class CommandKeeper:
@@ -227,7 +224,7 @@ async def _explain_other_directory(deployment: Deployment) -> str:
     return f"no venue is running there, and {sign}" if sign and await explain_stop(venue, data_dir) else ""
 
 
-async def _read_stopped(deployment: Deployment, read: Callable[[], _Result]) -> _Result | None:
+async def _read_stopped[Result](deployment: Deployment, read: Callable[[], Result]) -> Result | None:
     """Return the result of `read`, which reads the log, or None if the venue is running or the read fails.
 
     In a running venue, this process may carry orders, and so must not read the log (decision 176).
@@ -235,7 +232,7 @@ async def _read_stopped(deployment: Deployment, read: Callable[[], _Result]) -> 
     try:
         if await explain_stop(deployment.venue, deployment.data_dir):
             return await call_with_timeout(read, _LOG_TIMEOUT_S)
-    except (CommandError, LogError, OSError):
+    except CommandError, LogError, OSError:
         pass
     return None
 

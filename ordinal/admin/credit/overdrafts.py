@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from fractions import Fraction
-from typing import TypeVar
 
 from exchange.hosting.polling import poll_statuses
 from exchange.ledger.risk import RiskDecoder
@@ -52,7 +51,6 @@ LISTED_OVERDRAFTS = 50
 
 _REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 
-_Status = TypeVar("_Status", bound=ProcessStatus)
 _Changes = dict[tuple[str, str], Fraction]
 """The signed amounts that a command adds to the free funds, by participant and asset."""
 
@@ -154,7 +152,7 @@ async def find_checks_in_use(
         return []
     try:
         booked = await _read_booked(context, peer, names)
-    except (ApiError, CommandError, LogError):
+    except ApiError, CommandError, LogError:
         reasons = dict.fromkeys(names, "the ledger is not current, because it may have a position; retry later")
     else:
         reasons = {
@@ -186,7 +184,7 @@ async def find_early_moves(context: Context, peer: OperatorPeer, plan: Plan) -> 
     if keys:
         try:
             await _wait_for_ledger(peer)
-        except (ApiError, CommandError, LogError):
+        except ApiError, CommandError, LogError:
             message = (
                 "cannot change while the ledger is not current, because it must book the trades first; retry later"
             )
@@ -204,7 +202,7 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
     lines = [(name, asset) for name, assets in dropped.items() for asset in assets]
     try:
         booked = await _read_booked(context, peer, dropped)
-    except (ApiError, CommandError, LogError):
+    except ApiError, CommandError, LogError:
         uses = dict.fromkeys(lines, "may be in use, because the ledger is not current")
     else:
         amounts = {(name, asset): it.available for name, asset in lines if (it := booked.get(name, {}).get(asset))}
@@ -323,11 +321,11 @@ async def _wait_for_decoder(peer: OperatorPeer, kind: str, partition: str) -> De
     return list_current(await _wait_for_any(peer, hosts, DecoderHostStatus, list_current))[0]
 
 
-async def _wait_for_any(
-    peer: OperatorPeer, names: Iterable[str], kind: type[_Status], is_current: Callable[[_Status], object]
-) -> _Status:
+async def _wait_for_any[Status: ProcessStatus](
+    peer: OperatorPeer, names: Iterable[str], kind: type[Status], is_current: Callable[[Status], object]
+) -> Status:
     """Return the first status that passes `is_current`. Processes are polled separately, in case one is stuck."""
-    found: asyncio.Queue[_Status | Exception] = asyncio.Queue()
+    found: asyncio.Queue[Status | Exception] = asyncio.Queue()
 
     async def poll(name: str) -> None:
         async for _ in repeat_until_timeout():

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType, structs
@@ -96,7 +96,6 @@ from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
 from ordinal.http.routes import Route
 from ordinal.http.tokens import DEMO, check_role, generate_token, hash_token
 
-_Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]
 _MAX_PASSWORD_LENGTH = 1024
 
@@ -261,9 +260,9 @@ def _create_reader(context: Context) -> UpdateReader:
     return UpdateReader(context.writer.log.state, context.venue.facts)
 
 
-def _read_entity(
-    context: Context, model: type[_Table], body: _Body, reader: UpdateReader | None = None
-) -> tuple[_Table, list[Problem]]:
+def _read_entity[TableT: Table](
+    context: Context, model: type[TableT], body: _Body, reader: UpdateReader | None = None
+) -> tuple[TableT, list[Problem]]:
     """Return the entity of a PUT, and the loosened risk controls that still need `confirm`. Raises InvalidKeysError."""
     reader = reader or _create_reader(context)
     entities = reader.read(model, [body.table])
@@ -272,7 +271,7 @@ def _read_entity(
     return entities[0], [] if body.confirm else reader.loosened
 
 
-def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> _Table:
+def _merge_entity[TableT: Table](context: Context, old: TableT, body: _Body, replaced: str) -> TableT:
     """Return an entity after a PATCH. The keys in `replaced` start from their defaults. Raises InvalidKeysError."""
     model, names = type(old), replaced.split(",") if replaced else []
     if absent := [name for name in names if name not in body.table]:
@@ -322,7 +321,7 @@ async def _check_rewordings(context: Context, peer: OperatorPeer, given: Iterabl
     try:
         ends = {it: await peer.partition_end(it) for it in {listed[symbol].instrument.partition for symbol in reworded}}
         in_use, verb = await context.queries.run(FindContractsInUse(ends, [*reworded])), "has"
-    except (CommandError, LogError):
+    except CommandError, LogError:
         in_use, verb = [*reworded], "may have"
     remedy = "keep the old text, or repeat the command with `confirm` (--confirm)"
     return [

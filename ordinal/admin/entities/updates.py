@@ -5,7 +5,7 @@ are needed too, because a config file must be able to remove a key, and TOML has
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -24,7 +24,6 @@ from ordinal.api.admin_messages import Keys
 from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
 from ordinal.config.instrument_defaults import add_defaults, select_defaults
 
-_Table = TypeVar("_Table", bound=Table)
 _REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
 _VALUE_REMEDY = "keep the venue's value, or repeat the command with `confirm` (--confirm)"
 
@@ -62,7 +61,9 @@ class UpdateReader:
         self.loosened_by_value: list[Problem] = []
         self.dropped_lines: dict[str, list[str]] = {}
 
-    def read(self, model: type[_Table], tables: Iterable[Keys], merges: bool = False) -> tuple[_Table, ...]:
+    def read[TableT: Table](
+        self, model: type[TableT], tables: Iterable[Keys], merges: bool = False
+    ) -> tuple[TableT, ...]:
         """Return the valid entities. With `merges`, each table is a merge patch of the entity that has its name."""
         entities = []
         for number, table in enumerate(tables, 1):
@@ -74,9 +75,9 @@ class UpdateReader:
                 entities.append(entity)
         return tuple(entities)
 
-    def read_one(
-        self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool = False
-    ) -> _Table | None:
+    def read_one[TableT: Table](
+        self, model: type[TableT], key: str, old: Table | None, table: Keys, merges: bool = False
+    ) -> TableT | None:
         """Return the entity that replaces `old`. If it is invalid, return None and add its problems under `key`."""
         try:
             return self._read(model, key, old, table, merges)
@@ -110,14 +111,16 @@ class UpdateReader:
                 )
         return add_defaults(new, selected)
 
-    def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
+    def _read[TableT: Table](
+        self, model: type[TableT], key: str, old: Table | None, table: Keys, merges: bool
+    ) -> TableT:
         values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
         if model is Participant:
             facts = self._facts
             values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
         new, first = read_table(model, values), len(self.loosened)
         if isinstance(new, Instrument) and isinstance(old, Instrument | None):
-            new = cast(_Table, self._add_defaults(key, old, new, table))
+            new = cast(TableT, self._add_defaults(key, old, new, table))
         if old is not None and old != new:
             stated = _omit_nulls(table) if merges else table
             for path, before, after in find_loosened(old, new, self._state):

@@ -251,7 +251,7 @@ async def _check_node_silent(venue: Venue, client: StatusClient, node: str) -> N
         await client.fetch(name_supervisor(node))
     except NodeUnreachableError:
         return
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pass
     raise UsageError(f"--lost-node: {node} is not lost, as it can be reached; omit the option")
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from decimal import Decimal
 from functools import cached_property
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -73,7 +73,6 @@ _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (or
 _NEED_HALT = ("partition", "tick", "lot")
 _MATCHER_LIMITS = frozenset((RULES, *(each.name for each in fields(MatcherLimits))))
 _LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fields(LedgerLimits))))
-_Record = TypeVar("_Record", bound=RefdataRecord)
 
 
 @dataclass(frozen=True, slots=True)
@@ -605,7 +604,7 @@ def find_missing_records(
     first. Then its ClOrdIDs must be copied, once this partition has all participants.
     """
 
-    def select(records: Mapping[str, _Record]) -> Mapping[str, _Record]:
+    def select[Record: RefdataRecord](records: Mapping[str, Record]) -> Mapping[str, Record]:
         return records if names is None else {name: records[name] for name in names if name in records}
 
     listings = {name: it for name, it in select(venue.instruments).items() if it.instrument.partition == partition}
@@ -664,5 +663,7 @@ def _find_missing_limits(venue: VenueState, held: VenueState, names: frozenset[s
     return (limit for limit in _find_different(venue.limits, held.limits) if limit.name in names)
 
 
-def _find_different(wanted: Mapping[str, _Record], held: Mapping[str, _Record]) -> Iterator[_Record]:
+def _find_different[Record: RefdataRecord](
+    wanted: Mapping[str, Record], held: Mapping[str, Record]
+) -> Iterator[Record]:
     return (record for name, record in wanted.items() if record != held.get(name))

@@ -96,8 +96,8 @@ async def _find_step_for_process(client: StatusClient, name: str, includes_stopp
         status = await client.fetch(name)
     except NodeUnreachableError:  # it may only be cut off
         return f"start or reconnect node {client.find_other_node(name)}"
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         return f"start {name}" if includes_stopped else ""
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return f"restart {name} (it does not report its release)"
     return "" if isinstance(status, HostStatus) and status.known_rules >= LATEST_RULES else f"restart {name}"

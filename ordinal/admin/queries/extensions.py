@@ -28,7 +28,7 @@ async def describe_extensions(
             if isinstance(record, InstrumentStateChanged):
                 phases.setdefault(record.symbol, record.phase)
     # Only warn. The command has been applied, and an error would invite a retry, which could force an uncross.
-    except (CommandError, LogError):
+    except CommandError, LogError:
         return [f"WARNING: an auction in {partition} may have been extended; check the phases in the console"]
     name = "closed" if wanted is TradingPhase.CLOSED else "continuous"
     return [

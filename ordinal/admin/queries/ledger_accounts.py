@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
-from typing import TypeVar
 
 from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import BalancesByAccount, ReadBalances, ReadScales
@@ -14,8 +13,6 @@ from ordinal.config.process_plan import OPERATOR, peer_config
 _MAX_QUERIES = 200
 """The most accounts to query from the ledger service one by one. For more, the ledger is replayed from a checkpoint."""
 _TIMEOUT_S = 2
-
-_Result = TypeVar("_Result")
 
 
 async def read_balances(queries: LogQueries, names: Collection[str], service: str = "") -> BalancesByAccount:
@@ -44,9 +41,9 @@ async def read_scales(queries: LogQueries) -> dict[str, int]:
     return await queries.run(ReadScales())
 
 
-async def _ask_service(
-    queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[_Result]], service: str = ""
-) -> _Result:
+async def _ask_service[Result](
+    queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[Result]], service: str = ""
+) -> Result:
     venue, data_dir = queries.deployment.venue, queries.deployment.data_dir
     services = [service] if service else [process.name for process in venue.processes_running("ledger")]
     return await call_ledger(peer_config(venue, data_dir, OPERATOR), services, ask, _TIMEOUT_S)

@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.runtime.times import MonotonicSeconds
@@ -16,13 +16,11 @@ from ordinal.config.deployment import Deployment, deployment_path, load_deployme
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError
 from ordinal.http.child_query import QueryRunner
 
-_Result = TypeVar("_Result", covariant=True)
 
-
-class Query(Protocol[_Result]):
+class Query[Result](Protocol):
     """One of the queries in `replays.py`."""
 
-    def run(self, deployment: Deployment) -> _Result:
+    def run(self, deployment: Deployment) -> Result:
         """Compute the result. This call blocks."""
 
 
@@ -40,7 +38,7 @@ class LogQueries:
     since: MonotonicSeconds | None = None
     """The time at which the request arrived. All its queries share one timeout from then. If None, each has its own."""
 
-    async def run(self, query: Query[_Result]) -> _Result:
+    async def run[Result](self, query: Query[Result]) -> Result:
         """Return a query's result. Retry while the stored log lacks records that the query needs.
 
         Raises CommandError or LogError, and ApiError if the holder has too many queries.
@@ -53,7 +51,7 @@ class LogQueries:
                 lines = error.lines
         raise UnreachableError(lines)
 
-    async def _run_once(self, query: Query[_Result]) -> _Result:
+    async def _run_once[Result](self, query: Query[Result]) -> Result:
         if self.runner is None:
             return await asyncio.to_thread(query.run, self.deployment)
         try:
@@ -81,7 +79,7 @@ def create_queries(deployment: Deployment, config_path: Path | None) -> LogQueri
     return LogQueries(deployment, runner)
 
 
-def _answer(config: ProcessConfig, query: Query[_Result]) -> _Result | CommandError:
+def _answer[Result](config: ProcessConfig, query: Query[Result]) -> Result | CommandError:
     data_dir = Path(config.data_dir)
     if (deployment := load_deployment(data_dir)) is None:
         return UnreachableError(f"{deployment_path(data_dir)}: cannot be read; restart the venue")

@@ -2,12 +2,11 @@
 
 from collections.abc import Container
 from datetime import datetime
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec.structs import replace
 
-_Item = TypeVar("_Item")
 Fields = dict[str, Annotated[object, msgspec.Meta(extra_json_schema={"description": "Any JSON value."})]]
 
 
@@ -54,10 +53,10 @@ class Error(Response, frozen=True):
     outcome: Outcome | None = None
 
 
-class Page(Response, Generic[_Item], frozen=True):
+class Page[Item](Response, frozen=True):
     """Part of a list. Pass `next` as `cursor` for the following page. Only the last page has a null `next`."""
 
-    items: list[_Item]
+    items: list[Item]
     next: str | None
 
 
@@ -90,7 +89,7 @@ class Balances(Response, frozen=True):
     frozen: bool = False
     overdrawn: dict[str, str] = {}
 
-    def omit_empty(self, assets: Container[str]) -> "Balances":
+    def omit_empty(self, assets: Container[str]) -> Balances:
         """Return a copy without those of `assets` whose total is 0. A position that awaits its payment stays."""
         kept = {asset: it for asset, it in self.balances.items() if asset not in assets or it.total.strip("0.")}
         return replace(self, balances=kept)

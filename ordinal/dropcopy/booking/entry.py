@@ -51,11 +51,11 @@ class BookingError(IngestionError):
 class FillGroup(NamedTuple):
     """The FillsGrp(1362) of a report. The bookkeeper decides whether it adds anything to the report's LastQty(32)."""
 
-    fills: list["JournalEntry"]
+    fills: list[JournalEntry]
     """The listed fills, without fees. For a correction, the corrected fill is left out."""
     is_itemized: bool
     """Whether the group only breaks down LastQty: its total quantity is LastQty, and its value LastQty * LastPx."""
-    without_group: list["JournalEntry"] | None
+    without_group: list[JournalEntry] | None
     """The entries that the message yields if its group is ignored.
 
     None if the message is invalid without the group, or if the report that holds this group is already that entry.

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from decimal import Decimal
 from functools import lru_cache
 from itertools import pairwise
-from typing import TypeVar
 
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.fields import parse_timestamp
@@ -24,7 +23,6 @@ SIDES = {"1": "buy", "2": "sell", "3": "buy", "4": "sell", "5": "sell", "6": "se
 _MAX_TEXT = 255
 _AMOUNT = re.compile(r"-?(?:[0-9]{1,30}(?:\.[0-9]{0,30})?|\.[0-9]{1,30})")
 _CURRENCY = re.compile(r"[!-*,-~]{0,32}")
-_T = TypeVar("_T")
 
 
 class Fields(dict[bytes, str]):
@@ -130,7 +128,7 @@ def parse_currency(name: str, value: str) -> str:
     return value
 
 
-def parse_choice(name: str, value: str | None, choices: Mapping[str, _T]) -> _T:
+def parse_choice[T](name: str, value: str | None, choices: Mapping[str, T]) -> T:
     """Translate an enumerated value. The empty key of `choices` is the default."""
     try:
         return choices[value or ""]

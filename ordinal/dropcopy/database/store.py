@@ -58,7 +58,7 @@ def build_engine(text: str) -> Engine:
     """Return an engine for a URL, without connecting. Raise InvalidInputError if the URL is not supported."""
     try:
         url = make_url(text)
-    except (ArgumentError, ValueError):
+    except ArgumentError, ValueError:
         raise InvalidInputError(f"not a URL; {_ALLOWED}", key="database") from None
     if url.drivername == "sqlite" and url.database and url.database != ":memory:" and not url.host:
         # Lock files are named after the real path, so that a symbolic link cannot bypass them.
@@ -157,7 +157,7 @@ class Database:
             yield connection
 
     @contextmanager
-    def lock(self, role: str) -> Iterator["RoleLock"]:
+    def lock(self, role: str) -> Iterator[RoleLock]:
         """Hold a role's lock, or raise RoleLockError. The lock is also released when the process dies."""
         with ExitStack() as stack:
             with self._translate_errors():

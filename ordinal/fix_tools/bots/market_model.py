@@ -50,7 +50,7 @@ class BotInstrument(Struct, frozen=True):
         """The highest price that the venue accepts."""
         return self.max_price or MAX_INT
 
-    def limit_position(self, lots: int) -> "BotInstrument":
+    def limit_position(self, lots: int) -> BotInstrument:
         """Return the instrument with this `max_position`, and a size with which all of a maker's quotes fit in it."""
         return structs.replace(self, max_position=lots, size=max(1, min(self.size, lots // _MAX_POSITION_SIZES)))
 
@@ -59,7 +59,7 @@ class BotInstrument(Struct, frozen=True):
         lot_value = float(self.format_price(price)) * float(self.format_quantity(1))
         return max(1, math.ceil(_NOTIONAL_MARGIN * self.min_notional / lot_value))
 
-    def convert(self, units: Units) -> "BotInstrument":
+    def convert(self, units: Units) -> BotInstrument:
         """Return the instrument with the same prices and quantities, rounded to other units."""
         other = structs.replace(self, units=units)
         return structs.replace(

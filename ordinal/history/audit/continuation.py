@@ -33,7 +33,7 @@ class AuditedState(msgspec.Struct):
     anchors: dict[str, Anchor] = {}
     bookkeeping: BookkeepingState | None = None
 
-    def add(self, other: "AuditedState") -> None:
+    def add(self, other: AuditedState) -> None:
         """Merge in the state of another partition's audit.
 
         A decoder may write to several partitions. Its anchor must be verified in all of them, so keep the earliest.

@@ -3,7 +3,6 @@
 import gc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from exchange.decoding.checkpoints.restore import restore_nearest
 from exchange.decoding.decisions import logged_decisions
@@ -18,8 +17,6 @@ from ordinal.history.audit.workers import Progress
 _REPORT_EVERY = 4_096
 """The number of runs between progress updates."""
 
-_Decoder = TypeVar("_Decoder", bound=Decoder)
-
 
 def replay_matcher(log: History, partition: str, end: End, progress: Progress) -> Matcher:
     """Return a matcher that has applied all records of the partition below `end`.
@@ -29,9 +26,9 @@ def replay_matcher(log: History, partition: str, end: End, progress: Progress) -
     return replay_decoder(log, lambda: Matcher(partition), partition, end, progress)
 
 
-def replay_decoder(
-    log: History, make: Callable[[], _Decoder], partition: str, end: End, progress: Progress = lambda *_: None
-) -> _Decoder:
+def replay_decoder[DecoderT: Decoder](
+    log: History, make: Callable[[], DecoderT], partition: str, end: End, progress: Progress = lambda *_: None
+) -> DecoderT:
     """Return a decoder that has applied all records of the partition below `end`. Raises as `replay_matcher` does."""
     restored, cut = restore_nearest(log, make, partition, end)
     decoder = under_quarantine(restored, logged_decisions(log, restored.kind, partition).quarantined)

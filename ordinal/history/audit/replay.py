@@ -442,7 +442,7 @@ class _Source:
             decoder, snapshots = self.spec.factory(self.name), LoggedSnapshots(self.log, checkpoint.snapshot_stream)
             try:
                 decoder.restore(decompress_parts(snapshots.read_changed(named)))
-            except (ValueError, LookupError):
+            except ValueError, LookupError:
                 return None
             self._converted = {named.digest: digest_of_state(decoder.snapshot(), {})}
         return self._converted[named.digest]

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from io import BytesIO
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
@@ -27,8 +27,7 @@ from exchange.streams.api import Progress as Progress
 from exchange.telemetry.log import set_up_logging
 from ordinal.errors import CheckFailedError, CommandError
 
-_Result = TypeVar("_Result")
-Task = Callable[[Progress], _Result]
+type Task[Result] = Callable[[Progress], Result]
 
 MIN_RECORDS = 50_000
 """The fewest records for which workers are used. For less, starting them takes about as long as the audit."""
@@ -42,9 +41,9 @@ _READ_BYTES = 64 * 1024
 _PROGRESS, _RETURNED, _RAISED = range(3)
 
 
-def run_tasks(
-    tasks: Mapping[str, Task[_Result]], progress: Progress, jobs: int, records: int, longest: Sequence[str] = ()
-) -> dict[str, _Result]:
+def run_tasks[Result](
+    tasks: Mapping[str, Task[Result]], progress: Progress, jobs: int, records: int, longest: Sequence[str] = ()
+) -> dict[str, Result]:
     """Run the tasks in at most `jobs` processes, and return their results by name.
 
     `records` is the size of the log. The tasks are pickled together with the loaded log, so all workers see the same
@@ -62,7 +61,7 @@ def run_tasks(
         pool.close()
 
 
-def _run_task(task: Task[_Result], progress: Progress) -> _Result:
+def _run_task[Result](task: Task[Result], progress: Progress) -> Result:
     thresholds = gc.get_threshold()
     gc.set_threshold(_YOUNG_OBJECTS)
     try:
@@ -112,7 +111,7 @@ class _Pool:
         for worker in list(self._workers):
             self._remove(worker)
 
-    def _assign(self, worker: "_Worker") -> None:
+    def _assign(self, worker: _Worker) -> None:
         """Give a worker the next task, or stop it if there is none."""
         if self._queued:
             name = self._queued.popleft()
@@ -120,11 +119,11 @@ class _Pool:
         else:
             self._remove(worker)
 
-    def _remove(self, worker: "_Worker") -> int:
+    def _remove(self, worker: _Worker) -> int:
         self._workers.remove(worker)
         return worker.stop()
 
-    def _serve(self, worker: "_Worker") -> None:
+    def _serve(self, worker: _Worker) -> None:
         try:
             messages = worker.exchange()
         except EOFError:
@@ -139,7 +138,7 @@ class _Pool:
                 self._finish(worker.task, kind, value)
                 self._assign(worker)
 
-    def _check(self, worker: "_Worker") -> None:
+    def _check(self, worker: _Worker) -> None:
         name, problem = worker.task, worker.watch.check()
         if problem is None:
             return

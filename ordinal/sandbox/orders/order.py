@@ -153,7 +153,7 @@ class Order:
         """The corrected fields for the report of each operator's bust or correction since the takeover, by cause."""
 
     @classmethod
-    def for_matcher(cls, entry: Request, record: NewOrder) -> "Order":
+    def for_matcher(cls, entry: Request, record: NewOrder) -> Order:
         """Return an order that the matcher can represent."""
         terms, (tick, lot) = record.attributes, measure_units(record.units)
         state = OrderState(

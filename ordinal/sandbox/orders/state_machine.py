@@ -172,7 +172,7 @@ class OrderState(Struct, frozen=True):
             Tag.AVG_PX: format_amount(self.cum_qty and self.notional // self.cum_qty),
         }
 
-    def without(self, answered: Request) -> "OrderState":
+    def without(self, answered: Request) -> OrderState:
         """Return the state once a request is no longer pending."""
         return replace(self, pending=tuple(request for request in self.pending if request is not answered))
 

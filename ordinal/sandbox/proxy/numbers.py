@@ -46,7 +46,7 @@ class Numbers(NamedTuple):
     next_in: int | None = None
     next_out: int | None = None
 
-    def fill_from(self, other: "Numbers") -> "Numbers":
+    def fill_from(self, other: Numbers) -> Numbers:
         """Return these numbers, with any missing one taken from `other`."""
         return Numbers(self.next_in or other.next_in, self.next_out or other.next_out)
 

@@ -130,8 +130,8 @@ log = logger()
 class Handover(NamedTuple):
     """The connections that a reset keeps: `relays` are logged on, and `silent` have sent nothing yet."""
 
-    relays: "list[Relay]"
-    silent: "list[Relay]"
+    relays: list[Relay]
+    silent: list[Relay]
 
 
 class Tokens(Protocol):
@@ -228,7 +228,7 @@ class Proxy:
         for relay in handover.silent:
             relay.move_to(self)
 
-    def continue_from(self, earlier: "Proxy") -> None:
+    def continue_from(self, earlier: Proxy) -> None:
         """Take over the message log and the pending faults from the venue before a restart."""
         self.log, self.faults = earlier.log, earlier.faults
 

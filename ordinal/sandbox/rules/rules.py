@@ -184,7 +184,7 @@ class Step(Table, frozen=True, kw_only=True):
         if self.do == "correct" and self.quantity is None and self.price is None:
             yield Problem("price", "missing; a correction needs a price, a quantity or both")
 
-    def to_wire(self) -> "Step":
+    def to_wire(self) -> Step:
         """Return the step with its texts converted to the form in which they are sent; see `to_wire_text`."""
         text, message = (it and to_wire_text(it) for it in (self.text, self.message))
         tags = self.tags and {tag: to_wire_text(it) if isinstance(it, str) else it for tag, it in self.tags.items()}
@@ -333,7 +333,7 @@ def _parse_text(text: str) -> dict[str, Any]:
     try:
         tables: dict[str, Any] = parse_json(text) if _is_json(text) else tomllib.loads(text, parse_float=str)
     except (ValueError, RecursionError) as error:
-        # Before Python 3.14, tomllib gives the line only in its message.
+        # Not TOMLDecodeError.lineno: for an error at the end of the text, it can name a line after the last one.
         line = re.search(r"line \d+", reason := reason_of(error))
         place = line[0] if line else f"line {max(1, len(text.splitlines()))}"
         raise InvalidRulesError(f"not JSON: {reason}" if _is_json(text) else f"{place}: not TOML: {reason}") from error

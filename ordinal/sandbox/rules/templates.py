@@ -82,7 +82,7 @@ class _Group(NamedTuple):
     """An `{each}` or `{group}` directive. `entry` has the parts to send per entry, or is None to copy the group."""
 
     count_tag: bytes
-    entry: "list[Field | _Group] | None"
+    entry: list[Field | _Group] | None
 
 
 class Template:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import date
-from typing import Annotated, Literal, NamedTuple, TypeVar
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
@@ -28,7 +28,6 @@ from ordinal.http.tokens import check_account, name_holder
 from ordinal.web.ledger_api.converter import convert_batch
 from ordinal.web.ledger_api.statement_job import StatementBuilder, StatementJob
 
-_Cursor = TypeVar("_Cursor")
 _AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty for all.")]
 
 
@@ -89,7 +88,7 @@ class _Paging(Request, frozen=True, kw_only=True):
     cursor: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]*$", description="The `next` of the previous page.")] = ""
     limit: Annotated[int, msgspec.Meta(ge=1, description="The largest number of items.")] = 100
 
-    def decode_cursor(self, schema: type[_Cursor]) -> _Cursor | None:
+    def decode_cursor[Cursor](self, schema: type[Cursor]) -> Cursor | None:
         try:
             return msgspec.msgpack.decode(bytes.fromhex(self.cursor), type=schema) if self.cursor else None
         except (ValueError, *DECODE_ERRORS) as error:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
@@ -64,7 +64,6 @@ _BUFFER_BYTES = 64 * 1024
 _CLOSE_S = 2
 _OVERLOAD_PAUSE_S = 0.1
 
-_Schema = TypeVar("_Schema")
 _encode = msgspec.json.Encoder().encode
 
 
@@ -173,7 +172,7 @@ class MemberConnection:
         self._tasks.discard(task)
         try:
             task.result()
-        except (asyncio.CancelledError, OSError):
+        except asyncio.CancelledError, OSError:
             self._end(None)
         except Exception as error:
             self._end(to_api_error(error, messages.STREAM_PATH))
@@ -425,7 +424,7 @@ def _present_record(partition: str, record: UserStreamPayload, cursor: str) -> m
     return present_event(partition, record, cursor)
 
 
-def _decode(text: str, schema: type[_Schema]) -> _Schema | None:
+def _decode[Schema](text: str, schema: type[Schema]) -> Schema | None:
     """Decode a message, or return None. The decoding error is dropped, because its text could quote a token."""
     try:
         return decode_body(text.encode(), schema, {})

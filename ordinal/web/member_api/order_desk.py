@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from exchange.records.trading import trade_tape as tape
 from exchange.records.trading.ids import format_order_id, split_order_id
@@ -51,8 +51,6 @@ _REFUSAL_WAIT_S = 1
 
 It is short, so that a busy venue does not delay the reject for long.
 """
-
-_Result = TypeVar("_Result")
 
 
 class Attempt(NamedTuple):
@@ -116,7 +114,7 @@ class OrderDesk:
         self._change_in_doubt: _ChangeInDoubt | None = None
         self._timeout: asyncio.Timeout | None = None
 
-    async def run(self, work: Callable[[], Awaitable[_Result]], is_read: bool = False) -> _Result:
+    async def run[Result](self, work: Callable[[], Awaitable[Result]], is_read: bool = False) -> Result:
         """Load the participant's reports, and return the result of `work`, all within MEMBER_REQUEST_TIMEOUT_S.
 
         With `is_read`, first wait until the cache has every report that exists.
@@ -193,7 +191,7 @@ class OrderDesk:
             async with asyncio.timeout(_REFUSAL_WAIT_S):
                 await self.catch_up(partition)  # the order's report may come in a later batch than the reject
                 found = await self.find(order_id)
-        except (TimeoutError, ApiError):
+        except TimeoutError, ApiError:
             message += ". The order may have been reduced or canceled instead, so check it first"
             return ApiError(code, message, {"order_id": order_id})
         order = present_order(*found)

@@ -9,7 +9,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from exchange.records.platform.epochs import LOSS_STREAM, RecordsLost, select_cursor_losses
 from exchange.records.positions import End, Position, StreamEnd
@@ -58,8 +58,6 @@ There are two special keys. NEWS has the position in the news stream. LOSS is pr
 """
 Outcome = OrderState | tape.ReplaceRejected
 """The record that has used up a ClOrdID."""
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 
 
 @dataclass(slots=True)
@@ -249,7 +247,7 @@ def _get_symbol(record: Outcome) -> str | None:
     return record.symbol if isinstance(record, tape.OrderRejected) else None
 
 
-def _remember(records: OrderedDict[_Key, _Value], key: _Key, value: _Value) -> None:
+def _remember[Key, Value](records: OrderedDict[Key, Value], key: Key, value: Value) -> None:
     records[key] = value
     if len(records) > MEMBER_HISTORY:
         records.popitem(last=False)
@@ -262,7 +260,7 @@ class MemberReports:
     """
 
     def __init__(
-        self, participant: str, symbol_partitions: Collection[str], reader: "UserPartitionReader", run_suffix: str = ""
+        self, participant: str, symbol_partitions: Collection[str], reader: UserPartitionReader, run_suffix: str = ""
     ) -> None:
         self.streams = {name + run_suffix: ReportStream(name, participant, run_suffix) for name in symbol_partitions}
         self.news = ReportStream(select_news_partition(symbol_partitions), name_mailbox(participant), run_suffix)

@@ -11,26 +11,22 @@ That owner loses its newest connection. If it lost its oldest, an attacker could
 under another name, and so drive out the viewers that were at that address first.
 """
 
-from typing import Generic, TypeVar
-
 from gateway.transport.eviction import ConnectionsByAddress
 from ordinal.api.errors import ApiError
 
 KEPT_WEBSOCKETS = 8
 """The number of kept WebSockets of one token holder. Clients without a token can neither evict nor block these."""
 
-_Connection = TypeVar("_Connection")
 
-
-class WebSocketPlaces(Generic[_Connection]):
+class WebSocketPlaces[Connection]:
     """The admitted connections. There are at most `limit` of them."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._kept: ConnectionsByAddress[_Connection] = ConnectionsByAddress()
-        self._others: ConnectionsByAddress[_Connection] = ConnectionsByAddress()
+        self._kept: ConnectionsByAddress[Connection] = ConnectionsByAddress()
+        self._others: ConnectionsByAddress[Connection] = ConnectionsByAddress()
 
-    def admit(self, connection: _Connection, address: str, holder: str | None) -> _Connection | None:
+    def admit(self, connection: Connection, address: str, holder: str | None) -> Connection | None:
         """Admit a connection, and return the connection to evict for it, if any. Raise ApiError if there is no room."""
         is_kept = holder is not None and self._kept.count(holder) < KEPT_WEBSOCKETS
         kind, owner = self._kept if is_kept else self._others, holder or address
@@ -50,7 +46,7 @@ class WebSocketPlaces(Generic[_Connection]):
         kind.add(connection, owner)
         return evicted
 
-    def discard(self, connection: _Connection) -> None:
+    def discard(self, connection: Connection) -> None:
         """Free a connection's place, if it has one."""
         self._kept.discard(connection)
         self._others.discard(connection)

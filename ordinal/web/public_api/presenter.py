@@ -62,7 +62,7 @@ class MarketPresenter(NamedTuple):
     run_suffix: str = ""
     """The text that a sandbox appends to the partition name in each ID. It is empty in any other venue."""
 
-    def get_presenter(self, symbol: str) -> "InstrumentPresenter":
+    def get_presenter(self, symbol: str) -> InstrumentPresenter:
         """Return the presenter of an instrument. Raise ApiError if there is no such symbol."""
         instrument = self.instruments.get(symbol)
         if instrument is None:

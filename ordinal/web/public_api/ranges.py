@@ -44,12 +44,12 @@ class Place(NamedTuple):
     number: int = 0
 
     @classmethod
-    def of_trade(cls, partition: str, trade: PublicTrade) -> "Place":
+    def of_trade(cls, partition: str, trade: PublicTrade) -> Place:
         """Return the place of a trade."""
         return cls(trade.time, partition, trade.cause, trade.number)
 
     @classmethod
-    def parse(cls, cursor: str) -> "Place":
+    def parse(cls, cursor: str) -> Place:
         """Return the place of a cursor that matches `messages.Cursor`."""
         time, partition, cause, number = cursor.split(":")
         return cls(int(time), partition, int(cause), int(number))

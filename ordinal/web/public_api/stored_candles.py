@@ -64,7 +64,7 @@ class CheckpointReader:
             try:
                 part = LoggedSnapshots(self._history, stream).read_one(checkpoint.checkpoint_record, MARKET_PART)
                 summary, position = restore_summary(part, self._symbol)
-            except (ValueError, LogError):
+            except ValueError, LogError:
                 continue
             # a checkpoint that is ahead of the feed may have finer units than the query
             if position > self._feed_position:

@@ -18,7 +18,7 @@ class Clock:
     def monotonic(self) -> float:
         return self.now_ms / 1000
 
-    def get_running_loop(self) -> "Clock":
+    def get_running_loop(self) -> Clock:
         return self
 
     def get_debug(self) -> bool:

@@ -65,10 +65,10 @@ class SlowInstrument:
     max_order_qty: int
     options: Instrument
     phase: TradingPhase
-    trades: list["SlowTrade"] = field(default_factory=list)
-    reference_trades: list["SlowTrade"] = field(default_factory=list)
+    trades: list[SlowTrade] = field(default_factory=list)
+    reference_trades: list[SlowTrade] = field(default_factory=list)
     """The trades that have set the reference price since the operator last did."""
-    band_trades: list["SlowTrade"] = field(default_factory=list)
+    band_trades: list[SlowTrade] = field(default_factory=list)
     """Those of them since the last halt, or the addition of the band."""
     changed_at: int = 0
     """The position at which it was last changed or resumed."""
@@ -78,7 +78,7 @@ class SlowInstrument:
     due_phase: TradingPhase | None = None
     """The phase that follows an extended auction."""
     indication: tuple[int | None, int, int] = NO_INDICATION
-    starter: "tuple[SlowOrder, SlowOrder, int] | None" = None
+    starter: tuple[SlowOrder, SlowOrder, int] | None = None
     """The order that caused the volatility auction, the order that it met, and the trading day."""
     has_ended: bool = False
 
@@ -130,7 +130,7 @@ class SlowInstrument:
             return False
         return is_through(self.band, side, price) if self.is_band_wide else price not in self.band
 
-    def add_trade(self, trade: "SlowTrade") -> None:
+    def add_trade(self, trade: SlowTrade) -> None:
         self.trades.append(trade)
         confirming = self.band_of(1) if trade.orders[0].position < self.changed_at else self.wide_band
         is_far = confirming is not None and trade.price not in confirming
@@ -144,7 +144,7 @@ class SlowInstrument:
         self.band_trades += counted
 
 
-def last_price_of(trades: list["SlowTrade"]) -> int | None:
+def last_price_of(trades: list[SlowTrade]) -> int | None:
     return next((trade.price for trade in reversed(trades) if trade.lots), None)
 
 
@@ -414,7 +414,7 @@ class SlowBooks:
         self.last_priority += 1
         order.place, order.priority = place, self.last_priority
 
-    def end_entry(self, order: SlowOrder) -> "EntryEnd":
+    def end_entry(self, order: SlowOrder) -> EntryEnd:
         return EntryEnd(self.head(), order, order.display)
 
     def end_order(self, order: SlowOrder, status: int) -> None:

@@ -27,7 +27,7 @@ def test_sharing_saves_memory_and_changes_no_output(monkeypatch: pytest.MonkeyPa
     plain, sharing = SymbolPartition(), SymbolPartition()
     plain_bytes = rest_orders(plain)
     monkeypatch.setattr(matcher, "LARGE_ORDERS", 0)
-    assert plain_bytes - rest_orders(sharing) > 150  # about 170 on Python 3.15, and over 200 on 3.11
+    assert plain_bytes - rest_orders(sharing) > 150  # about 170 on Python 3.15
     outputs = [
         [
             *partition.order("BOLT-1", "S1", Side.SELL, 700, 1_009),

@@ -107,7 +107,7 @@ async def test_a_clock_that_fails_says_so_in_its_status() -> None:
         end = 0
         wait_open = raise_fault
 
-        def publication(self, *_: object) -> "Client":
+        def publication(self, *_: object) -> Client:
             return self
 
     clock = ClockDriver("sym-1", "a", cast(Any, Client()), 1_000)

@@ -188,7 +188,7 @@ class LoadClient:
     @classmethod
     async def connect(
         cls, host: str, port: int | Mapping[str, int], comp_ids: Sequence[str], allows_stalls: bool = False
-    ) -> "LoadClient":
+    ) -> LoadClient:
         """Log on all sessions, at one port or each at its own. Raise LoadError if a Logon is rejected or times out.
 
         Without `allows_stalls`, the News(B) and BusinessMessageReject(j) of a stalled partition fail the run.

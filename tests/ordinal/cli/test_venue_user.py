@@ -23,7 +23,7 @@ def folder() -> Iterator[Path]:
     """A directory of a user without a name, as in a container. No other user can enter `tmp_path`."""
     try:
         subprocess.run([sys.executable, "-Pc", "import ordinal.errors"], user=USER, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip("needs a checkout and a Python that every user can read")
     with tempfile.TemporaryDirectory() as name:
         os.chown(name, USER, USER)

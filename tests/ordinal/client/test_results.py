@@ -6,6 +6,7 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 
 import msgspec
+import pandas
 import pytest
 
 import ordinal
@@ -76,7 +77,6 @@ def test_a_row_is_still_a_struct() -> None:
 
 
 def test_balances_and_levels_make_frames() -> None:
-    pandas = pytest.importorskip("pandas")
     balances = to_frame({"USD": Balance(*map(Decimal, ("10.5", "0", "2", "8.5", "0")))})
     assert (balances.loc["USD", "available"], set(map(str, balances.dtypes))) == (8.5, {"float64"})
     book = Book("COIN", bids=[Level(Decimal("9.95"), Decimal(3))], asks=[], last=None, status="continuous", stale=False)

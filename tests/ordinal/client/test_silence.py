@@ -162,4 +162,4 @@ async def test_cancel_all_waits_for_a_first_attempt_that_the_venue_has_delayed()
 )
 def test_only_a_queue_delays_heartbeats(sent: tuple[int, ...], arrived: tuple[int, ...], delays: list[int]) -> None:
     times = [datetime.fromtimestamp(each, UTC) for each in sent]
-    assert [round(delay) for delay in map(HeartbeatClock().measure_delay, times, arrived)] == delays
+    assert [round(delay) for delay in map(HeartbeatClock().measure_delay, times, arrived, strict=True)] == delays

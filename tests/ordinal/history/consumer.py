@@ -22,7 +22,7 @@ class Consumer:
         self._durable = DurableEnd("sym-1", Epoch(epoch), End(durable))
 
     @classmethod
-    def of(cls, data: Path, reader: PageReader | None = None) -> "Consumer":
+    def of(cls, data: Path, reader: PageReader | None = None) -> Consumer:
         """Return a consumer of a log that is all durable."""
         stored = open_local_history(data).partitions["sym-1"]
         return cls(reader or PageReader(partial(open_local_history, data)), stored.epoch, stored.end)

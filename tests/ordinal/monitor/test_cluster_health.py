@@ -93,7 +93,7 @@ class Watch:
         self._second = 0
         self.advance()
 
-    def advance(self, *faults: Fault, seconds: int = 4) -> "Watch":
+    def advance(self, *faults: Fault, seconds: int = 4) -> Watch:
         for _ in range(seconds):
             self._second += 1
             statuses = {name: healthy_status(name, 10 * self._second) for name in VENUE.processes}

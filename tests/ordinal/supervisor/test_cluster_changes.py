@@ -164,7 +164,7 @@ class Site:
 
         asyncio.run(begin())
 
-    def copy_to(self, directory: Path) -> "Site":
+    def copy_to(self, directory: Path) -> Site:
         """Return a copy for this release, with other ports."""
         shutil.copytree(self.directory, directory, dirs_exist_ok=True)
         return Site(directory, free_port_base(PORT_OFFSETS))

@@ -1,7 +1,5 @@
 """The sequencer's connection to an extra committer: replicates the log and tracks the committer's progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path

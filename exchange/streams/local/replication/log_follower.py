@@ -1,7 +1,5 @@
 """An extra committer: replicates the sequencer's log to another disk, using the same `Log`, and acknowledges syncs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from pathlib import Path

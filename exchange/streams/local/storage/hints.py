@@ -4,15 +4,12 @@ A hint is written without a sync, so that the event loop does not wait for the d
 """
 
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from exchange.streams.checksums import add_checksum, strip_checksum
 from exchange.streams.local.storage.committer import write_all
 from exchange.streams.local.storage.disk import Disk
-
-_Hint = TypeVar("_Hint", bound=msgspec.Struct)
 
 
 def save_hint(disk: Disk, path: Path, hint: msgspec.Struct) -> None:
@@ -25,10 +22,10 @@ def save_hint(disk: Disk, path: Path, hint: msgspec.Struct) -> None:
         disk.close(descriptor)
 
 
-def load_hint(disk: Disk, path: Path, schema: type[_Hint]) -> _Hint | None:
+def load_hint[Hint: msgspec.Struct](disk: Disk, path: Path, schema: type[Hint]) -> Hint | None:
     """Return the hint at `path`, or None if it is missing, unreadable, damaged or of another schema."""
     try:
         body = strip_checksum(disk.read(path))
         return None if body is None else msgspec.msgpack.decode(body, type=schema)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None

@@ -275,7 +275,7 @@ def load_venue_id(disk: Disk, directory: Path) -> str:
     """Return the ID of the venue that a log belongs to, or "" if it has none. Raises OSError."""
     try:
         return disk.read(directory / VENUE_ID_FILE).decode(errors="replace").strip()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""
 
 

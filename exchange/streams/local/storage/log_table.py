@@ -8,8 +8,6 @@ The sequencer and each extra committer have a replica of the log. These replicas
 that they contain (architecture, epochs).
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections import defaultdict

@@ -78,7 +78,7 @@ def _matches_index(disk: Disk, segment: Segment) -> bool:
         return True
     try:
         times = [header.sequencing_time for _, header, _ in read_blocks(disk, segment, segment.base)]
-    except (DamagedBlockError, LogError, OSError):
+    except DamagedBlockError, LogError, OSError:
         return True  # damage does not prevent a start; the scrubber reports it
     table = file.decode_table()
     return times[-1] in (table.starts[-1].time, *(each.sequencing_time for each in table.partitions.values()))

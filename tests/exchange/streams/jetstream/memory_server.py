@@ -82,7 +82,7 @@ class MemoryServer:
         self._messages: dict[int, _Stored] = {}
         self._last_on: dict[str, int] = {}
 
-    def connect(self, address: JetStreamAddress, process: str) -> "MemoryConnection":
+    def connect(self, address: JetStreamAddress, process: str) -> MemoryConnection:
         """Take the place of the class `Connection`."""
         self.connections.append(MemoryConnection(self, address, process, self._chance))
         return self.connections[-1]
@@ -142,7 +142,7 @@ class MemoryServer:
 
     # --- requests
 
-    def receive(self, sender: "MemoryConnection", subject: str, data: bytes, reply: str) -> None:
+    def receive(self, sender: MemoryConnection, subject: str, data: bytes, reply: str) -> None:
         """Handle a message from a client."""
         if _matches(_SUBJECTS.log(PARTITION), subject):
             for _ in range(self._count_copies()):
@@ -161,7 +161,7 @@ class MemoryServer:
             state["subjects"] = Counter(it.subject for it in self._messages.values() if _matches(pattern, it.subject))
         return json.dumps({"config": {"metadata": log_metadata(ADDRESS, PARTITION)}, "state": state}).encode()
 
-    def _answer_get(self, sender: "MemoryConnection", request: dict[str, Any], reply: str) -> None:
+    def _answer_get(self, sender: MemoryConnection, request: dict[str, Any], reply: str) -> None:
         known_at = self._loop.time() - self._chance.choice((0, _FOLLOWER_LAG_S))
         pattern = request.get("last_by_subj") or request.get("next_by_subj", ">")
         found = [

@@ -35,7 +35,7 @@ class Proxy:
         self._port = int(target.rpartition(":")[2])
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["Proxy"]:
+    async def running(self) -> AsyncIterator[Proxy]:
         async with await asyncio.start_server(self._serve, "127.0.0.1", 0) as server:
             self.url = f"nats://127.0.0.1:{server.sockets[0].getsockname()[1]}"
             yield self

@@ -46,7 +46,7 @@ class RawClient:
         self.frames: list[tuple[int, bytes]] = []
 
     @classmethod
-    async def connect(cls, data_dir: Path) -> "RawClient":
+    async def connect(cls, data_dir: Path) -> RawClient:
         raw = cls(*await asyncio.open_unix_connection(sock=connect_unix(address(data_dir).unix_path)))
         raw.writer.write(control_frame(FrameType.HELLO, PROTOCOL_VERSION, "observer", None))
         return raw

@@ -79,7 +79,7 @@ class Desk:
         await self.admin.set_instrument(Instrument(symbol=symbol, tick="0.01", lot="1", largest_order="1000", **keys))
         return symbol
 
-    async def add_member(self, funds: dict[str, str], credit_check: bool = True, **keys: object) -> "Member":
+    async def add_member(self, funds: dict[str, str], credit_check: bool = True, **keys: object) -> Member:
         name = f"M{next(_numbers):03}"
         participant = Participant(name=name, credit_check=credit_check, opening_balances=funds, **keys)
         await self.admin.set_participant(participant)
@@ -88,7 +88,7 @@ class Desk:
         member.name, member.secret = name, token.secret
         return member
 
-    async def withdraw(self, member: "Member", amount: str, asset: str = "USD") -> None:
+    async def withdraw(self, member: Member, amount: str, asset: str = "USD") -> None:
         """Withdraw the proceeds of a trade, as soon as the ledger has booked it."""
         async with asyncio.timeout(DEADLINE_S):
             while (await self.ledger.submit_batch([Withdrawal(member.name, amount, asset)]))[0].status != "ok":  # noqa: ASYNC110

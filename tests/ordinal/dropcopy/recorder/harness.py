@@ -34,7 +34,7 @@ class Harness:
         self._session.start(Instant(self.now, self.now), 30, reset=self._config.profile.resets_at_logon)
         self.receive(b"")
 
-    def log_on(self, number: int | None = None, body: str = "") -> "Harness":
+    def log_on(self, number: int | None = None, body: str = "") -> Harness:
         self.connect()
         self.send("A", LOGON + body, number)
         return self

@@ -30,7 +30,7 @@ class Deployment:
         self._options = {"run": connect + serve, "record": connect, "consume": serve}
         self._processes: dict[str, subprocess.Popen] = {}
 
-    def __enter__(self) -> "Deployment":
+    def __enter__(self) -> Deployment:
         return self
 
     def __exit__(self, *_: object) -> None:

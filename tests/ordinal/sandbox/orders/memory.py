@@ -49,7 +49,7 @@ class MemorySandbox:
             state.apply(record)
             self._sequence("refdata", encode(record))
 
-    def publication(self, *_: object, **__: object) -> "MemorySandbox":
+    def publication(self, *_: object, **__: object) -> MemorySandbox:
         return self
 
     subscribe = publication
@@ -57,7 +57,7 @@ class MemorySandbox:
     async def wait_open(self) -> None:
         pass
 
-    async def state(self, *_: object) -> "MemorySandbox":
+    async def state(self, *_: object) -> MemorySandbox:
         return self
 
     def count_order(self, *_: object) -> bool:

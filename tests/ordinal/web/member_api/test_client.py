@@ -14,6 +14,7 @@ from typing import Any
 from unittest.mock import patch
 
 import aiohttp
+import pandas
 import pytest
 
 from ordinal import ApiError, AsyncClient, Client, RejectError, to_frame
@@ -238,7 +239,6 @@ def test_loops_with_a_timeout_lose_and_repeat_no_event(bolt_client: Client) -> N
 
 @pytest.mark.long
 async def test_every_list_makes_a_data_frame(url: str) -> None:
-    pandas = pytest.importorskip("pandas")
     await list_instrument(url, "ROWS")
     async with AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
         cursor = await acme.get_cursor()
@@ -340,7 +340,6 @@ def test_a_client_has_every_term_and_its_orders_go_with_it(url: str, bolt_client
 
 @pytest.mark.long
 def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:
-    pandas = pytest.importorskip("pandas")
     expiry, is_passive = pandas.Timestamp("2200-01-01T01:00:00.000001999+01:00"), pandas.Series([1]).gt(0).iloc[0]
     order = bolt_client.buy("ALFA", pandas.Series([3]).iloc[0], 9, expire_time=expiry, post_only=is_passive)
     assert (order.quantity, order.expire_time, order.post_only) == (3, datetime(2200, 1, 1, 0, 0, 0, 1, UTC), True)
@@ -354,7 +353,6 @@ def test_values_from_pandas_are_arguments(bolt_client: Client) -> None:
 
 @pytest.mark.long
 def test_an_empty_result_has_its_columns(bolt_client: Client) -> None:
-    pytest.importorskip("pandas")
     client, book = bolt_client, bolt_client.get_book("DLTA")
     lists = (client.list_fills("DLTA"), client.list_orders("DLTA"), client.list_trades("DLTA"), book.bids, book.asks)
     for rows in (*lists, client.get_statement("2199-01-01").entries):
