@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from exchange.runtime.certificate_trust import create_trusting_context
 from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
@@ -59,7 +60,7 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
 
     Raises OSError, including ssl.SSLError, if a file is unreadable or invalid.
     """
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=entry.client_authorities)
+    context = create_trusting_context(entry.client_authorities, ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2  # overrides the system default
     _load_pair(context, entry)
     if entry.client_authorities is not None:
@@ -85,7 +86,7 @@ def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -
         def do_handshake(self) -> None:
             try:
                 super().do_handshake()
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 raise
             except ssl.SSLError as error:
                 failed(error.reason or reason_of(error))
@@ -100,7 +101,7 @@ def client_context(authorities: Path | None, certificate: Path | None) -> ssl.SS
     If `certificate` is given, the client presents it. That file must include the key. Raises OSError if a file is
     unreadable or invalid.
     """
-    context = ssl.create_default_context(cafile=authorities)
+    context = create_trusting_context(authorities)
     if certificate is not None:
         context.load_cert_chain(certificate)
     return context

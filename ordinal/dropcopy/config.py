@@ -28,6 +28,7 @@ from pydantic import (
     model_validator,
 )
 
+from exchange.runtime.certificate_trust import create_trusting_context
 from exchange.runtime.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 from gateway.fix.codec.messages import ROUTING_TAGS
 from gateway.fix.dictionary.tags import Tag
@@ -176,7 +177,7 @@ class Tls(StrictTable):
         if self.key and not self.certificate:
             raise InvalidInputError("source.tls.certificate: missing; it is required with source.tls.key")
         try:
-            context = ssl.create_default_context(cafile=self.authorities)
+            context = create_trusting_context(self.authorities)
             if self.certificate:
                 context.load_cert_chain(self.certificate, self.key)
         except OSError as error:

@@ -24,6 +24,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
+from exchange.runtime.certificate_trust import create_trusting_context
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import start_awaited
 from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
@@ -115,8 +116,7 @@ class ServerLink:
             task.add_done_callback(_ignore_error)
         writer = getattr(client._transport, "_io_writer", None)
         if writer is not None:
-            with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
-                writer.transport.abort()
+            writer.transport.abort()
 
 
 class ServerChooser:
@@ -200,7 +200,7 @@ class ServerChooser:
         async def is_better(link: ServerLink) -> bool:
             try:
                 await self._open(link)
-            except (OSError, NatsError, TimeoutError, StreamClientError):
+            except OSError, NatsError, TimeoutError, StreamClientError:
                 return False
             offered = await self._survey(link)
             if link.url == servers[0] and offered:
@@ -251,7 +251,7 @@ class ServerChooser:
             self._handle_error(link, error)
 
         # Build a new TLS context for each connection, so that renewed certificates take effect.
-        tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
+        tls = None if address.authorities is None else create_trusting_context(address.authorities)
         async with asyncio.timeout(self._silence_s):
             await client.connect(
                 link.url,
