@@ -99,7 +99,7 @@ class Initiator:
         try:
             self._session.start(_now(), heart_bt_int, username, password, reset, extra_fields)
             reason = await self._serve(reader, writer)
-            # Do not close twice. After that, the abort() below would do nothing to a TLS transport of asyncio.
+            # Do not close twice. After a second close, the abort() below would not end asyncio's TLS transport.
             if not writer.is_closing():
                 writer.close()
             with suppress(OSError):

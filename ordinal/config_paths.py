@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.runtime.files import make_directory, sync_directory
+from exchange.runtime.files import make_directory, path_exists, sync_directory
 
 Placement = Callable[[Path], Path]
 """Returns a path that belongs to the plain config file at the given path."""
@@ -102,7 +102,7 @@ def _may_exist(path: Path) -> bool:
     try:
         path.stat()
     except FileNotFoundError:
-        return any(each.is_symlink() and not each.exists() for each in (path, *path.parents))
+        return any(each.is_symlink() and not path_exists(each) for each in (path, *path.parents))
     except OSError as error:
         return not isinstance(error, NotADirectoryError)
     return True

@@ -1,6 +1,6 @@
 """The `ordinal_venue` fixture. pytest loads this module in every run, so it imports the venue only when it is used."""
 
-from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+from __future__ import annotations  # `inspect.signature` would fail on a type that only type checkers import
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -34,7 +34,7 @@ jobs:
           fetch-depth: 0  # the upgrade test runs release 1.0.0 from the history
       - uses: actions/setup-node@v4
         with:
-          node-version-file: package.json
+          node-version: "26"
       # In a container, git otherwise rejects the checkout because another user owns it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make ${{ matrix.target }}

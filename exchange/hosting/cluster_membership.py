@@ -18,6 +18,7 @@ import msgspec
 from nats.aio.client import Client
 from nats.errors import Error as NatsError
 
+from exchange.runtime.files import find_paths
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import StreamClientError
 from exchange.streams.jetstream.log_reader import RESTORING
@@ -70,11 +71,11 @@ def read_memberships(store: Path) -> dict[str, Membership]:
     The server may be running. A file that cannot be read is skipped. Reporting a damaged store is left to the server.
     """
     logs: dict[str, list[_LogConfig]] = {}
-    for path in store.glob("jetstream/*/streams/*/meta.inf"):
+    for path in find_paths(store, "jetstream/*/streams/*/meta.inf"):
         with suppress(OSError, KeyError, msgspec.DecodeError):
             log = msgspec.json.decode(path.read_bytes(), type=_LogConfig)
             logs.setdefault(log.metadata[_VENUE], []).append(log)
-    groups = {path.parent.name: _read_peers(path) for path in store.glob("jetstream/$SYS/_js_/*/peers.idx")}
+    groups = {path.parent.name: _read_peers(path) for path in find_paths(store, "jetstream/$SYS/_js_/*/peers.idx")}
     servers = groups.pop(_META_GROUP, [])
     log_servers = [peer for peers in groups.values() for peer in peers]
     return {venue: _build_membership(found, servers, log_servers) for venue, found in logs.items()}

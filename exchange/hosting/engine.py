@@ -193,7 +193,7 @@ class _JetStreamEngine:
 
 def has_saved_logs(directory: Path) -> bool:
     """Return whether a directory is the backup of a cluster."""
-    return os.path.isdir(directory / SAVED_LOGS)  # noqa: PTH112 - Path.is_dir raises for an unreadable directory
+    return os.path.isdir(directory / SAVED_LOGS)
 
 
 def open_saved_history(backup: Path) -> History:

@@ -22,6 +22,7 @@ from exchange.hosting.local_storage import (
 )
 from exchange.hosting.process_config import PERMANENT_PATTERNS
 from exchange.hosting.second_disk import accept_disk
+from exchange.runtime.files import find_paths, path_exists
 from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import LogError
@@ -103,7 +104,8 @@ class LocalSource:
         if self.load_note() is None:
             for draft in self._write_drafts(MoveNote("trial", "")):
                 draft.unlink(missing_ok=True)
-        for marker in (it for each in self._sequencers for it in log_directory(each.directory).glob(LOSS_MARKERS)):
+        logs = (log_directory(each.directory) for each in self._sequencers)
+        for marker in (it for directory in logs for it in find_paths(directory, LOSS_MARKERS)):
             segment = marker.with_suffix(".log")
             if not SegmentBytes(MOVE_DISK, segment).is_removed:
                 remedy = f'put an intact copy back and delete {marker.name}, or let history = "remove" remove it'
@@ -190,7 +192,7 @@ class LocalCopy:
         remove_permit(self._data_dir)
         save_move_marker(_locate_marker(self._data_dir), note)
         for directory in self._directories:
-            if not _locate_marker(directory).exists():
+            if not path_exists(_locate_marker(directory)):
                 # A directory that was added to the config after the copy began may already have a log.
                 if has_log(directory):
                     raise LogError(f"{directory}: has a log, which a move never overwrites; choose an empty directory")

@@ -16,7 +16,7 @@ from typing import BinaryIO
 
 from exchange.hosting.free_space import LimitedFile
 from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from exchange.runtime.files import list_directory
+from exchange.runtime.files import find_paths, is_directory, list_directory, path_exists
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
@@ -78,7 +78,7 @@ def locate_sequencer(data_dir: Path, sequencer: str, command_home: str) -> Path:
 def find_log_directories(data_dir: Path) -> list[Path]:
     """Return the sequencers' log directories. Raises LogNotFoundError if there is none, and OSError."""
     candidates = map(log_directory, [data_dir, *list_directory(data_dir / SEQUENCERS)])
-    found = [directory for directory in candidates if directory.is_dir()]
+    found = [directory for directory in candidates if is_directory(directory)]
     if not found:
         raise LogNotFoundError(f"{log_directory(data_dir).resolve()}: no venue log found")
     return found
@@ -112,7 +112,7 @@ def has_run(data_dir: Path) -> bool:
     A directory with an accepted loss counts too, because a venue is about to continue there. A start that was refused
     does not count. This only checks which files exist. Raises OSError.
     """
-    return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
+    return path_exists(data_dir / MARK_FILE) or has_accepted_loss(data_dir)
 
 
 def load_retirement(directory: Path) -> MoveNote | None:
@@ -135,12 +135,13 @@ def has_pending_loss(data_dir: Path) -> bool:
 
 def has_data(data_dir: Path, directory: Path) -> bool:
     """Return whether a sequencer has used its directory, or has a log there. Raises OSError."""
-    return has_run(directory) or locate_mark(data_dir, directory).exists() or has_log(directory)
+    return has_run(directory) or path_exists(locate_mark(data_dir, directory)) or has_log(directory)
 
 
 def list_further_sequencers(data_dir: Path) -> set[str]:
     """Return the names of the sequencers that have run here, except the command partition's. Raises OSError."""
-    marked = {mark.name.removeprefix(f"{MARK_FILE}-") for mark in data_dir.glob(f"{MARK_FILE}-*") if not mark.suffix}
+    marks = find_paths(data_dir, f"{MARK_FILE}-*")
+    marked = {mark.name.removeprefix(f"{MARK_FILE}-") for mark in marks if not mark.suffix}
     return marked | {directory.name for directory in list_directory(data_dir / SEQUENCERS) if has_log(directory)}
 
 
@@ -305,11 +306,11 @@ def copy_logs(
     # records that a new checkpoint has made obsolete. The copy then lacks those records, so it needs that checkpoint.
     # Choosing the end last ensures that the copy includes it.
     for directory, destination in targets.items():
-        if (directory / RESTORING_MARKER).exists():
+        if path_exists(directory / RESTORING_MARKER):
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
         DISK.make_directory(destination)
         sealed = list_segments(DISK, directory)[:-1]
-        markers = [*directory.glob(LOSS_MARKERS), *directory.glob(VENUE_ID_FILE)]
+        markers = [*find_paths(directory, LOSS_MARKERS), *find_paths(directory, VENUE_ID_FILE)]
         for segment in sealed:
             _copy_sealed(segment, destination, reuse or copy_file)
             progress("copying", segment.number, len(sealed))

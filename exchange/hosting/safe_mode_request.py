@@ -37,7 +37,7 @@ def has_request(data_dir: Path | str) -> bool:
     A disk error counts as no request. The monitor must still serve kill switches on a broken disk, and one node's disk
     must not stop a whole cluster.
     """
-    return os.path.exists(f"{data_dir}/{_NAME}")  # noqa: PTH110 - Path.exists raises for a broken disk, and is slow
+    return os.path.exists(f"{data_dir}/{_NAME}")
 
 
 def load_request(data_dir: Path) -> SafeModeRequest | None:

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 from exchange.hosting.local_storage import has_log
-from exchange.runtime.files import check_writable
+from exchange.runtime.files import check_writable, path_exists
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_reader import log_directory
@@ -68,7 +68,7 @@ def retire_disks(data_dir: Path, committer: str) -> None:
 
 def is_same_disk(*directories: Path) -> bool:
     """Return whether directories are on one file system, or would be if they were created. Raises OSError."""
-    existing = (next(filter(Path.exists, (path, *path.absolute().parents))) for path in directories)
+    existing = (next(filter(path_exists, (path, *path.absolute().parents))) for path in directories)
     return len({path.stat().st_dev for path in existing}) == 1
 
 

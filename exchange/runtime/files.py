@@ -1,7 +1,12 @@
-"""Creates directories and files that survive a power failure, and keeps files with secrets private.
+"""Finds files, creates ones that survive a power failure, and keeps those with secrets private.
 
 An fsync of a file makes only its contents durable. The file's name is an entry in its directory, so the directory needs
 an fsync too. The same is true of every directory further up the path.
+
+This module also tells a missing file from one that cannot be read. `Path.exists`, `Path.glob` and their relatives take
+every error for absence, so the log on a failing disk would seem never to have existed. The product therefore uses
+`path_exists`, `find_paths` and the like, which raise. It calls `os.path.exists` only where an error must count as
+absence.
 
 Every layer may import this module.
 """
@@ -20,6 +25,10 @@ from pathlib import Path
 _GROUP_AND_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _NO_FULL_SYNC = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
 """The errors that macOS returns if a file system, such as SMB, does not support F_FULLFSYNC."""
+_ABSENT = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+"""The errors which mean that a path leads to no file."""
+_NOT_SEARCHED = (*_ABSENT, errno.EACCES, errno.EPERM)
+"""The errors after which a search skips a directory. Every ext4 disk has a `lost+found` that only root may read."""
 
 
 def sync_file(descriptor: int) -> None:
@@ -72,10 +81,66 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
                 raise
 
 
+def path_exists(path: Path) -> bool:
+    """Return whether a path leads to a file of any kind. Raises OSError if that cannot be determined."""
+    return _read_mode(path) != 0
+
+
+def is_directory(path: Path) -> bool:
+    """Return whether a path leads to a directory. Raises OSError if that cannot be determined."""
+    return stat.S_ISDIR(_read_mode(path))
+
+
+def is_regular_file(path: Path) -> bool:
+    """Return whether a path leads to a regular file. Raises OSError if that cannot be determined."""
+    return stat.S_ISREG(_read_mode(path))
+
+
+def _read_mode(path: Path) -> int:
+    """Return the type and permissions of the file to which a path leads, or 0 if there is none."""
+    try:
+        return path.stat().st_mode
+    except OSError as error:
+        if error.errno in _ABSENT:
+            return 0
+        raise
+
+
+def find_paths(directory: Path, pattern: str) -> list[Path]:
+    """Return the paths that match a relative pattern such as `*/log/segment-*.log`, sorted.
+
+    Directories that are missing, or that this user may not read, are skipped. Raises OSError for any other error.
+    """
+    name, _, rest = pattern.partition("/")
+    try:
+        entries = list_directory(directory, name)
+    except OSError as error:
+        _raise_unless_skipped(error)
+        return []
+    return [path for entry in entries for path in find_paths(entry, rest)] if rest else entries
+
+
+def find_in_tree(directory: Path, pattern: str) -> list[Path]:
+    """Return the paths at any depth whose names match a pattern, sorted. Links to directories are not followed.
+
+    It skips directories and raises OSError like `find_paths`.
+    """
+    found: list[Path] = []
+    for parent, directories, files in directory.walk(on_error=_raise_unless_skipped):
+        found += (parent / name for name in fnmatch.filter(directories + files, pattern))
+    return sorted(found)
+
+
+def _raise_unless_skipped(error: OSError) -> None:
+    if error.errno not in _NOT_SEARCHED:
+        raise error
+
+
 def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
     """Return the entries whose names match a pattern, sorted by name. A missing directory has none. Raises OSError.
 
-    Unlike `Path.glob`, this raises for an unreadable directory. Otherwise another user's log would seem not to exist.
+    Unlike `find_paths`, this also raises if this user may not read the directory. Otherwise another user's log would
+    seem not to exist.
     """
     try:
         names = os.listdir(directory)  # noqa: PTH208 - strings sort and match many times faster than Path objects
@@ -103,7 +168,7 @@ def write_private_file(path: Path, text: str, owner: int | None = None) -> None:
 
     If the process runs as root, the user ID `owner` becomes the file's owner.
     """
-    if not path.parent.is_dir():
+    if not is_directory(path.parent):
         make_directory(path.parent)
     # Give the temporary file a random name. Containers that share a data directory may write the same file at once.
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")

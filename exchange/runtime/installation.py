@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.runtime.files import find_paths
 from exchange.runtime.times import UtcNs
 
 _FILES_PER_CHECK = 32
@@ -41,7 +42,7 @@ class Installation:
         self._site = site
         self._started = time.time_ns()
         self._files: deque[_File] = deque()
-        self._record = next(site.glob(_RECORD), None)
+        self._record = next(iter(find_paths(site, _RECORD)), None)
         if self._record is not None:
             with suppress(OSError), self._record.open(newline="", encoding="utf-8") as record:
                 rows = (row for row in csv.reader(record) if row and row[0].startswith(_PACKAGES))

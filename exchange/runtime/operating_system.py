@@ -26,7 +26,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import NamedTuple
 
-from exchange.runtime.files import sync_file
+from exchange.runtime.files import find_paths, sync_file
 
 USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
 
@@ -374,7 +374,7 @@ def find_process(program: str, file: Path) -> int | None:
     """Return the ID of a process that runs `program` with `file` among its arguments. The fallback returns None."""
     if not USES_LINUX_CALLS:
         return None
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in find_paths(Path("/proc"), "[0-9]*"):
         with suppress(OSError):  # the process has exited, or is another user's
             if (process / "comm").read_bytes().startswith(os.fsencode(program)):
                 arguments = os.fsdecode((process / "cmdline").read_bytes()).split("\0")[1:]

@@ -13,6 +13,8 @@ from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
+from exchange.runtime.files import path_exists
+
 
 @dataclass(frozen=True, slots=True)
 class CommandTarget:
@@ -69,4 +71,4 @@ def find_program() -> str:
     Under `make run` or systemd, the script may not be on PATH. If it is beside this Python, return its quoted path.
     """
     script = Path(sys.executable).with_name("ordinal")
-    return "ordinal" if shutil.which("ordinal") or not script.exists() else shlex.quote(str(script))
+    return "ordinal" if shutil.which("ordinal") or not path_exists(script) else shlex.quote(str(script))

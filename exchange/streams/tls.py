@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from exchange.runtime.certificate_trust import create_trusting_context
+from exchange.runtime.certificate_trust import create_verifying_context
 from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
@@ -60,7 +60,7 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
 
     Raises OSError, including ssl.SSLError, if a file is unreadable or invalid.
     """
-    context = create_trusting_context(entry.client_authorities, ssl.Purpose.CLIENT_AUTH)
+    context = create_verifying_context(entry.client_authorities, ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2  # overrides the system default
     _load_pair(context, entry)
     if entry.client_authorities is not None:
@@ -101,7 +101,7 @@ def client_context(authorities: Path | None, certificate: Path | None) -> ssl.SS
     If `certificate` is given, the client presents it. That file must include the key. Raises OSError if a file is
     unreadable or invalid.
     """
-    context = create_trusting_context(authorities)
+    context = create_verifying_context(authorities)
     if certificate is not None:
         context.load_cert_chain(certificate)
     return context

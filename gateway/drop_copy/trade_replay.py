@@ -120,7 +120,7 @@ class HistoryReplay[Output](ABC):
     def _matches(self, stream: str, record: UserStreamPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
 
-    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:  # noqa: B027
+    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:  # noqa: B027 - optional for a subclass
         """Handle a record that does not match, during the counting pass. By default it is ignored."""
 
     def _is_after(self, record: UserStreamPayload) -> bool:

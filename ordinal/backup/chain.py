@@ -33,6 +33,7 @@ from exchange.hosting.process_config import STARTUP_STREAMS
 from exchange.records.partitions import COMMAND, STATE
 from exchange.records.positions import End, Position, Record
 from exchange.records.trading import plans
+from exchange.runtime.files import path_exists
 from exchange.streams.api import History, HistoryRemovedError, LogError, Progress, ignore_progress
 from exchange.streams.retention import REMOVE, matches_any
 from ordinal.backup.manifest import find_damaged_files
@@ -141,7 +142,7 @@ def _link(saved: Path, target: Path, live: Path | None) -> bool:
     """
     check_free_space(target.parent, 0)
     with suppress(OSError):
-        if not saved.is_symlink() and not (live is not None and live.exists() and saved.samefile(live)):
+        if not saved.is_symlink() and not (live is not None and path_exists(live) and saved.samefile(live)):
             os.link(saved, target)
             return True
     return False

@@ -46,7 +46,15 @@ from exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
 from exchange.hosting.status_client import open_status_client
 from exchange.record_text import time_text
 from exchange.records.platform.epochs import LossAccepted
-from exchange.runtime.files import list_directory, make_directory
+from exchange.runtime.files import (
+    find_in_tree,
+    find_paths,
+    is_directory,
+    is_regular_file,
+    list_directory,
+    make_directory,
+    path_exists,
+)
 from exchange.runtime.operating_system import count_usable_cpus
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.remedies import format_command
@@ -246,7 +254,7 @@ async def record_backup_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[s
         saved = await asyncio.gather(*(client.report_backup(node, now) for node in client.nodes))
     # Write the files directly only if no node has answered, so that the cluster seems stopped. If just one node is
     # silent, its disk may have stalled, and a write would hang.
-    own = [data_dir / node for node in ("", *client.nodes) if os.path.isdir(run_dir(data_dir / node))]  # noqa: PTH112
+    own = [data_dir / node for node in ("", *client.nodes) if os.path.isdir(run_dir(data_dir / node))]
     if own and not any(saved):
         return _save_time(own, now)
     problem = "is down or cannot write to its data directory"
@@ -268,7 +276,7 @@ def _check_data_dir(venue: Venue, data_dir: Path) -> None:
         find_log_directories(data_dir)
     except LogNotFoundError as error:
         raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
-    if (data_dir / RESTORE_MARKER).is_file():
+    if is_regular_file(data_dir / RESTORE_MARKER):
         raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
     check_own_log(venue, data_dir)
 
@@ -382,7 +390,7 @@ def _verify_copy(
 
 def _list_damage_markers(backup: Path) -> set[Path]:
     """Return the marker files of accepted damage. If they change, an unchanged segment must be verified again."""
-    return {marker.relative_to(backup) for marker in backup.rglob(LOSS_MARKERS)}
+    return {marker.relative_to(backup) for marker in find_in_tree(backup, LOSS_MARKERS)}
 
 
 def _explain_change(error: LogError) -> CheckFailedError:
@@ -518,7 +526,7 @@ def _restore_data_dir(
     sequencers = list_sequencer_dirs(venue, data_dir)
     second_logs = find_second_logs(venue, data_dir).with_log
     with lock_data_dir(data_dir):
-        if not marker.is_file():
+        if not is_regular_file(marker):
             prepare_data_dir(venue, data_dir)
             _check_no_logs([data_dir, *list_directory(data_dir / SEQUENCERS)], "move it away, or choose another --data")
         else:
@@ -629,9 +637,10 @@ def _check_only_leftovers(backup: Path, data_dir: Path) -> None:
     A segment that the backup lacks, or that is longer than the backup's, may mean that the operator has put the real
     log back.
     """
-    for segment in sorted([*data_dir.glob("log/segment-*.log"), *data_dir.glob(f"{SEQUENCERS}/*/log/segment-*.log")]):
+    segments = find_paths(data_dir, "log/segment-*.log") + find_paths(data_dir, f"{SEQUENCERS}/*/log/segment-*.log")
+    for segment in segments:
         original = backup / segment.relative_to(data_dir)
-        if not original.exists() or segment.stat().st_size > original.stat().st_size:
+        if not path_exists(original) or segment.stat().st_size > original.stat().st_size:
             remedy = f"move it away or, to start on it without a restore, delete {data_dir / RESTORE_MARKER}"
             raise UsageError(f"{segment.parent}: has a log that is not a part of this backup; {remedy}")
 
@@ -641,7 +650,7 @@ def _copy_logs(source: RestoreSource, data_dir: Path, progress: Progress) -> Non
         delete_log(directory)  # empty, or left by an interrupted restore
     for count, (name, digest) in enumerate(source.checksums.items(), 1):
         progress("restoring", count, len(source.checksums))
-        if not (data_dir / name).parent.is_dir():
+        if not is_directory((data_dir / name).parent):
             make_directory((data_dir / name).parent)
         copy_file(source.directory / name, data_dir / name)
         if hash_file(data_dir / name) != digest:

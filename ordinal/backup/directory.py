@@ -22,7 +22,7 @@ import msgspec
 from exchange.hosting.engine import SAVED_LOGS
 from exchange.hosting.free_space import check_free_space, keep_free
 from exchange.hosting.local_storage import SEQUENCERS, create_file, hash_file, sync_directories
-from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.files import find_paths, make_directory, path_exists, sync_directory, sync_file
 from exchange.runtime.reasons import is_temporary, system_reason_of
 from exchange.streams.limits import StreamLimits
 from ordinal.backup.manifest import AUDIT_FILE, CHECK_FILE, CONFIG_DIR, MANIFEST_FILE, Manifest, compute_check
@@ -49,10 +49,10 @@ def prepare_target(venue: Venue, data_dir: Path, backup: Path) -> None:
                 raise UsageError(f"{backup}: is inside {used}, which is the venue's; allowed: a directory outside it")
         _check_name_is_free(venue, data_dir, backup)
         _remove_killed_backup(venue, data_dir, backup)
-        if is_backup(backup) and not (backup / MANIFEST_FILE).exists():
+        if is_backup(backup) and not path_exists(backup / MANIFEST_FILE):
             remedy = "unless that is still running, delete the directory and try again"
             raise UsageError(f"{backup}: has an incomplete backup; {remedy}")
-        if backup.exists() and any(backup.iterdir()):
+        if path_exists(backup) and any(backup.iterdir()):
             raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
     except OSError as error:
         raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
@@ -62,7 +62,7 @@ def _check_name_is_free(venue: Venue, data_dir: Path, backup: Path) -> None:
     """Raise UsageError if a backup inside a data directory would take a name that the venue may need."""
     data_dirs = {(data_dir / node).resolve() for node in ("", *venue.nodes)}
     for path in (backup.resolve(), *backup.resolve().parents):
-        if path.parent in data_dirs and not path.exists() and not path.name.startswith(_FREE_PREFIX):
+        if path.parent in data_dirs and not path_exists(path) and not path.name.startswith(_FREE_PREFIX):
             allowed = f"a directory in {data_dir / 'backups'}, or outside {data_dir}"
             raise UsageError(f"{backup}: the name {path.name} is reserved for the venue; allowed: {allowed}")
 
@@ -90,7 +90,7 @@ def begin_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[None]:
     """
     with ExitStack() as stack:
         try:
-            if not backup.exists():
+            if not path_exists(backup):
                 stack.callback(_remove_if_empty, backup)
             make_directory(backup)
             stack.enter_context(keep_free(choose_reserve(venue, data_dir, backup)))
@@ -156,7 +156,7 @@ def _remove_killed_backup(venue: Venue, data_dir: Path, backup: Path) -> bool:
 def remove_killed_backups(venue: Venue, data_dir: Path, folder: Path) -> list[Path]:
     """Remove the backups in a folder whose commands were killed, and return them."""
     removed = []
-    for backup in sorted(folder.glob("*")):
+    for backup in find_paths(folder, "*"):
         with suppress(UsageError):
             if not backup.is_symlink() and _remove_killed_backup(venue, data_dir, backup):
                 _remove_if_empty(backup)

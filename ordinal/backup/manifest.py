@@ -11,6 +11,7 @@ import msgspec
 
 from exchange.hosting.engine import SAVED_LOGS
 from exchange.hosting.local_storage import SEQUENCERS, hash_file
+from exchange.runtime.files import find_in_tree, find_paths, is_directory, is_regular_file, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.times import UtcNs
 from exchange.streams.api import Progress, ignore_progress
@@ -67,15 +68,15 @@ def is_log_file(name: str) -> bool:
 
 def list_files(backup: Path) -> list[str]:
     """Return the relative paths of all files in a backup except the manifest. Raises OSError."""
-    names = (str(path.relative_to(backup)) for path in backup.rglob("*") if path.is_file())
+    names = (str(path.relative_to(backup)) for path in find_in_tree(backup, "*") if is_regular_file(path))
     return sorted(name for name in names if name != MANIFEST_FILE)
 
 
 def check_regular_files(backup: Path, names: Iterable[str]) -> None:
     """Raise CheckFailedError if a named file or a log file is not regular. A FIFO would block. Raises OSError too."""
-    entries = (str(path.relative_to(backup)) for path in backup.rglob("*"))
+    entries = (str(path.relative_to(backup)) for path in find_in_tree(backup, "*"))
     for name in sorted({*names, *filter(is_log_file, entries)}):
-        if not (backup / name).is_file() and (backup / name).exists():
+        if not is_regular_file(backup / name) and path_exists(backup / name):
             raise CheckFailedError(f"{backup / name}: not a regular file; remove it")
 
 
@@ -97,7 +98,7 @@ def read_times(backup: Path) -> tuple[UtcNs, UtcNs] | None:
     """
     path = backup / MANIFEST_FILE
     with suppress(OSError):
-        if path.is_file():
+        if is_regular_file(path):
             with path.open("rb") as file:
                 if match := _LAST_TIME.search(file.read(_HEAD_BYTES)):
                     return int(match[1]), path.stat().st_mtime_ns
@@ -114,7 +115,7 @@ def load_manifest(backup: Path) -> Manifest:
     """
     path = backup / MANIFEST_FILE
     try:
-        if not path.is_file():
+        if not is_regular_file(path):
             if is_backup(backup):
                 problem = f"the backup is incomplete, because it has no {MANIFEST_FILE}"
                 raise CheckFailedError(f"{backup}: {problem}; {OTHER_BACKUP}")
@@ -132,7 +133,8 @@ def load_manifest(backup: Path) -> Manifest:
     outside = (name for name in manifest.files if name.startswith("/") or ".." in name.split("/"))
     problems += (f"{path}: files: {name} is outside the backup; {OTHER_BACKUP}" for name in outside)
     # Refuse symlinks to directories. The files behind them would get no checksums, so a restore would omit them.
-    links = (entry for pattern in _LOG_DIRS for entry in backup.glob(pattern) if entry.is_symlink() and entry.is_dir())
+    log_dirs = (entry for pattern in _LOG_DIRS for entry in find_paths(backup, pattern))
+    links = (entry for entry in log_dirs if entry.is_symlink() and is_directory(entry))
     problems += (f"{link}: is a link to a directory; {OTHER_BACKUP}" for link in links)
     if problems:
         raise CheckFailedError(problems)

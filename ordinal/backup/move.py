@@ -25,6 +25,7 @@ from exchange.hosting.free_space import check_free_space, keep_free
 from exchange.hosting.log_mover import LogMover, NotPrefixError
 from exchange.hosting.pending_commands import PendingCommands
 from exchange.records.positions import End
+from exchange.runtime.files import path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import History, HistoryRemovedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
@@ -302,7 +303,7 @@ def _renew_id(note: MoveNote) -> MoveNote:
 def _check_free_space(deployment: Deployment, directories: Iterable[Path]) -> None:
     """Raise OSError if one of a venue's disks has less free space than its config demands."""
     with keep_free(deployment.venue.limits.select(StreamLimits).log_free_bytes):
-        for directory in filter(Path.exists, directories):
+        for directory in filter(path_exists, directories):
             try:
                 check_free_space(directory, 0)
             except OSError as error:

@@ -20,6 +20,7 @@ from exchange.hosting.last_backup import load_backup_time
 from exchange.hosting.local_storage import has_pending_loss, has_same_origin
 from exchange.record_text import time_text
 from exchange.records.positions import End, Position
+from exchange.runtime.files import find_paths, is_directory
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.times import UtcNs
 from exchange.streams.api import History, HistoryRemovedError, LogError, Progress
@@ -65,9 +66,9 @@ class _DamagedError(CheckFailedError):
 
 def is_folder(previous: Path, backup: Path) -> bool:
     """Return whether `--previous` names a folder of backups. On the first night, the new backup creates it."""
-    if is_backup(previous) or os.path.isfile(previous / MANIFEST_FILE):  # noqa: PTH113 - never raises
+    if is_backup(previous) or os.path.isfile(previous / MANIFEST_FILE):
         return False
-    return os.path.isdir(previous) or previous.resolve() in backup.resolve().parents  # noqa: PTH112 - never raises
+    return os.path.isdir(previous) or previous.resolve() in backup.resolve().parents
 
 
 class Continuation:
@@ -128,7 +129,7 @@ class Continuation:
     def _check_mounted(self, folder: Path) -> None:
         """For a folder without backups, refuse or warn if the reason may be that its disk is not mounted."""
         needed = folder if folder.is_symlink() else folder.parent
-        if not needed.is_dir():
+        if not is_directory(needed):
             raise UsageError(f"{folder}: {needed.resolve()} does not exist; mount its disk, or create it")
         if recorded := max(load_backup_time(self._data_dir / node) for node in ("", *self._venue.nodes)):
             problem = f"has no backup, although the venue was backed up at {time_text(recorded)}"
@@ -154,7 +155,7 @@ class Continuation:
 
         Names and file times are unreliable: a name can be anything, and copying the folder changes the file times.
         """
-        times = {it: found for it in folder.glob("*") if (found := read_times(it)) is not None}
+        times = {it: found for it in find_paths(folder, "*") if (found := read_times(it)) is not None}
         now = max(time.time_ns(), _find_last_time(self._live))
 
         def rank(directory: Path) -> tuple[bool, UtcNs, int]:

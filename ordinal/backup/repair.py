@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from exchange.hosting.engine import open_backup_history
 from exchange.hosting.local_storage import create_file, hash_file, salvage_log_file
+from exchange.runtime.files import find_paths, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import LogError, Progress
 from ordinal.backup.chain import check_startable
@@ -56,7 +57,7 @@ def repair_in_place(
     backup = backup.resolve()
     if backup.stat().st_uid != os.geteuid():
         return []
-    live = {_identify(file) for directory in live_dirs for file in directory.glob("*")} - {None}
+    live = {_identify(file) for directory in live_dirs for file in find_paths(directory, "*")} - {None}
 
     def is_own(file: Path) -> bool:
         return os.path.realpath(file) == str(file) and _identify(file) not in live
@@ -87,7 +88,7 @@ def _repair_parity(file: Path, parity: Path, checksum: str) -> bool:
     if hashlib.sha256(content).hexdigest() != checksum:
         return False
     parity.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with parity.open("wb") if parity.exists() else create_file(parity) as target:
+    with parity.open("wb") if path_exists(parity) else create_file(parity) as target:
         target.write(content)
     return True
 

@@ -15,7 +15,7 @@ import typer
 
 from exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
 from exchange.records.trading.entities import Account, Instrument, Participant, Session
-from exchange.runtime.files import make_output_private, warn_if_readable
+from exchange.runtime.files import make_output_private, path_exists, warn_if_readable
 from exchange.runtime.reasons import reason_of
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import build_attribution
@@ -185,7 +185,7 @@ def _list_start_tables(config: Path) -> list[str]:
     text = parse_toml(config)
     credentials_file = locate_credentials(config, text.get("venue", {}))
     names = list(text)
-    if credentials_file.exists():
+    if path_exists(credentials_file):
         names += parse_toml(credentials_file)
     return [name for name in names if name not in (*_ENTITY_TABLES, "venue", "schedule", "passwords")]
 
@@ -205,7 +205,7 @@ def _read_config(config: Path, prune: bool) -> Keys:
         errors.add(f"venue.{key}", f"no such key; allowed: {', '.join(list_keys(VenueTable))}")
     credentials_file = locate_credentials(config, settings)
     check_not_world_writable(credentials_file, errors)
-    credentials = parse_toml(credentials_file) if credentials_file.exists() else {}
+    credentials = parse_toml(credentials_file) if path_exists(credentials_file) else {}
     errors.raise_if_any()
     calendar = {key: settings[key] for key in _CALENDAR_KEYS if key in settings}
     values = {name: text[name] for name in _ENTITY_TABLES if name in text}

@@ -9,6 +9,7 @@ import typer
 
 from exchange.hosting.local_storage import find_misleading_file
 from exchange.records.positions import End
+from exchange.runtime.files import is_directory
 from exchange.runtime.operating_system import count_usable_cpus
 from exchange.runtime.reasons import reason_of
 from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
@@ -117,7 +118,7 @@ def _find_audited_venue(
     config: Path, data: Path | None, port_base: int | None, progress: Progress, *, verifies: bool
 ) -> tuple[Venue, Path, bool]:
     """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
-    if config.is_dir():
+    if is_directory(config):
         if data is not None:
             raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
         manifest = load_backup(config, progress)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import uvloop
 
+from exchange.runtime.files import find_paths
 from exchange.runtime.remedies import set_command_target
 from exchange.streams.venue_time import VenueClock
 from exchange.telemetry.log import hide_routine_events, set_up_server_logging
@@ -50,7 +51,7 @@ def _serve_cluster(venue: Venue, data: Path | None, bots: bool, safe_mode: bool)
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
     bot_plan = plan_bots(venue, data_dir) if bots else None
-    has_store = any(any(nats_store_dir(venue, data_dir / node).glob("*")) for node in venue.server_nodes)
+    has_store = any(any(find_paths(nats_store_dir(venue, data_dir / node), "*")) for node in venue.server_nodes)
     is_restored = venue.jetstream is not None and venue.jetstream.generation > 0  # such a cluster never starts empty
     is_new = not has_store and not is_restored
 

@@ -12,7 +12,7 @@ import typer
 import uvloop
 
 from exchange.hosting.status_client import NODE
-from exchange.runtime.files import make_output_private
+from exchange.runtime.files import make_output_private, path_exists
 from exchange.runtime.remedies import set_command_target
 from exchange.streams.venue_time import VenueClock
 from exchange.telemetry.log import hide_routine_events, set_up_server_logging
@@ -95,7 +95,7 @@ def _prepare_directory(data_dir: Path, case: Case, is_new: bool) -> GameDirector
     check_outside_backups(data_dir)
     try:
         with lock_data_dir(data_dir):
-            if deployment_path(data_dir).exists() and not directory.has_game:
+            if path_exists(deployment_path(data_dir)) and not directory.has_game:
                 raise UsageError(f"--data {data_dir}: has a venue that is no game; choose another directory")
             if is_new and directory.has_game:
                 _set_aside(data_dir.resolve())

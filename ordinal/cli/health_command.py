@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 import typer
 
+from exchange.runtime.files import is_regular_file
 from exchange.runtime.reasons import reason_of
 from exchange.telemetry.status import (
     DEGRADED,
@@ -56,7 +57,7 @@ def health(
 
     Example: ordinal health data/demo gateway-1
     """
-    if data.is_file():
+    if is_regular_file(data):
         raise UnreachableError(f"{data}: is a file; name the data directory, or use `ordinal status`")
     print(asyncio.run(_check_node(data) if name is None else _check_process(data, name)))
 

@@ -13,7 +13,7 @@ from typing import Annotated, Literal, NamedTuple
 
 import typer
 
-from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.files import find_paths, make_directory, path_exists, sync_directory, sync_file
 from exchange.runtime.reasons import system_reason_of
 from gateway.sessions.credentials import hashed_password
 from ordinal.admin.maintenance.disks import list_shared_disks
@@ -330,7 +330,7 @@ def demo(
     """
     become_venue_user(DEFAULT_CONFIG, data)
     written: list[Path] = []
-    if not DEFAULT_CONFIG.exists():
+    if not path_exists(DEFAULT_CONFIG):
         written = _write_files(0 if port_base is None else port_base - DEFAULT_PORT_BASE)
     elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
         remedy = "run ordinal demo in an empty directory"
@@ -354,8 +354,8 @@ def _write_files(port_shift: int) -> list[Path]:
 
     `port_shift` is added to the ports of drop-copy ingestion, which would otherwise connect to another venue.
     """
-    directory = _INSTALLED if (_INSTALLED / _DEMO_CONFIG).exists() else _CHECKED_OUT
-    sources = sorted(path for pattern in _PATTERNS for path in directory.glob(pattern))
+    directory = _INSTALLED if path_exists(_INSTALLED / _DEMO_CONFIG) else _CHECKED_OUT
+    sources = sorted(path for pattern in _PATTERNS for path in find_paths(directory, pattern))
     files = {source.relative_to(directory): (source.read_text(), 0o600) for source in sources}
     files[DEFAULT_CONFIG] = files.pop(_DEMO_CONFIG)
     text, mode = files[_INGESTION_CONFIG]

@@ -13,6 +13,7 @@ import typer
 from typer.core import TyperGroup, TyperOption
 
 from exchange.record_text import printable
+from exchange.runtime.files import path_exists
 from exchange.runtime.journald import Priority, add_priority
 from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.remedies import CommandTarget, find_program, set_command_target
@@ -63,7 +64,7 @@ def _needs_config_inserted(command: Any, arguments: list[str]) -> bool:
     words = _drop_options(command, arguments)
     if "config" not in names or not words or words[0].endswith(".toml"):
         return False
-    is_path = os.sep in words[0] or Path(words[0]).exists()
+    is_path = os.sep in words[0] or path_exists(Path(words[0]))
     if isinstance(command, TyperGroup):
         return words[0] in command.commands or not is_path
     if command.name == "audit":  # its other argument is optional, so their number does not tell

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from exchange.runtime.files import find_paths, path_exists
 from exchange.runtime.operating_system import find_user_name
 from ordinal.cli.parameters import print_notice
 from ordinal.config.deployment import deployment_path
@@ -56,10 +57,10 @@ def check_new_disk(config: Path, data: Path | None) -> None:
 
     A disk that has just been mounted is root's, and the venue could not use what root writes there.
     """
-    if os.geteuid() != _ROOT or not config.exists() or (uid := config.stat().st_uid) == _ROOT:
+    if os.geteuid() != _ROOT or not path_exists(config) or (uid := config.stat().st_uid) == _ROOT:
         return
     data_dir = data or default_data_dir(config)
-    has_started_here = os.path.exists(deployment_path(data_dir))  # noqa: PTH110 - Path.exists raises on a broken disk
+    has_started_here = os.path.exists(deployment_path(data_dir))
     if _find_owner(data_dir).st_uid == _ROOT and not has_started_here:
         name = find_user_name(uid)
         command = f"install -d -o {name} -m 700 {shlex.quote(str(data_dir))}"
@@ -74,7 +75,7 @@ def become_owner_of_backups(config: Path, data: Path | None, backup: Path, previ
     """
     if os.geteuid() != _ROOT:
         return
-    earlier = [] if previous is None else filter(is_backup, (previous, *previous.glob("*")))
+    earlier = [] if previous is None else filter(is_backup, (previous, *find_paths(previous, "*")))
     owner = _find_owner(data or default_data_dir(config))
     if all(_stat_nearest(path).st_uid == owner.st_uid for path in (backup, *earlier)):
         become_venue_user(config, data)
@@ -85,7 +86,8 @@ def _find_owner(data_dir: Path) -> os.stat_result:
 
     Links inside the directory are not followed, because its owner could point one at a file of root's.
     """
-    started = [deployment_path(data_dir), *data_dir.glob(str(deployment_path(Path("*"))))]  # also by a cluster's node
+    started_by_nodes = find_paths(data_dir, str(deployment_path(Path("*"))))
+    started = [deployment_path(data_dir), *started_by_nodes]
     for file in filter(os.path.exists, started):
         if file.resolve() == data_dir.resolve() / file.relative_to(data_dir):
             return file.stat()

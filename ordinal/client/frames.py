@@ -4,7 +4,7 @@
 floats.
 """
 
-from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+from __future__ import annotations  # `inspect.signature` would fail on a type that only type checkers import
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,6 +1,6 @@
 """The HTTP connections that the clients of the member API, the ledger API and the operator API share."""
 
-from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+from __future__ import annotations  # `inspect.signature` would fail on a type that only type checkers import
 
 import asyncio
 import socket

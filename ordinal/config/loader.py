@@ -35,7 +35,7 @@ from exchange.records.trading.entities import (
     TradingHours,
 )
 from exchange.reference.venue_state import VenueState
-from exchange.runtime.files import advise_private_mode
+from exchange.runtime.files import advise_private_mode, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.address import JETSTREAM
 from exchange.streams.tls import TlsEntry, server_context
@@ -211,7 +211,7 @@ def parse_toml(file: Path) -> dict[str, Any]:
         remedy = "allowed: a readable file"
         if file == DEFAULT_CONFIG and isinstance(error, FileNotFoundError):
             remedy = f"give the venue's config as CONFIG, set {CONFIG_VARIABLE}, or create a venue with ordinal init"
-            if _CHECKOUT_DEMO.exists():
+            if path_exists(_CHECKOUT_DEMO):
                 remedy += f"; the config of `make run` is {_CHECKOUT_DEMO}"
         raise ConfigError([f"{file}: {system_reason_of(error).lower()}; {remedy}"]) from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:

@@ -28,7 +28,8 @@ from pydantic import (
     model_validator,
 )
 
-from exchange.runtime.certificate_trust import create_trusting_context
+from exchange.runtime.certificate_trust import create_verifying_context
+from exchange.runtime.files import find_paths
 from exchange.runtime.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 from gateway.fix.codec.messages import ROUTING_TAGS
 from gateway.fix.dictionary.tags import Tag
@@ -177,7 +178,7 @@ class Tls(StrictTable):
         if self.key and not self.certificate:
             raise InvalidInputError("source.tls.certificate: missing; it is required with source.tls.key")
         try:
-            context = create_trusting_context(self.authorities)
+            context = create_verifying_context(self.authorities)
             if self.certificate:
                 context.load_cert_chain(self.certificate, self.key)
         except OSError as error:
@@ -450,7 +451,7 @@ def load_config(file: Path, overrides: Mapping[str, Any] | None = None) -> DropC
     tables = _merge({"profile": {"name": "generic"}}, tables, overrides)
     if not isinstance(tables["profile"], dict):
         raise InvalidInputError(f'{file}: profile: not a table; allowed: [profile] with name = "..."')
-    name, names = tables["profile"]["name"], sorted(path.stem for path in _PROFILES.glob("*.toml"))
+    name, names = tables["profile"]["name"], sorted(path.stem for path in find_paths(_PROFILES, "*.toml"))
     if name not in names:
         raise InvalidInputError(f"{file}: profile.name: {name!r} is not allowed; allowed: {', '.join(names)}")
     tables["profile"] = _merge(_read(_PROFILES / "generic.toml"), _read(_PROFILES / f"{name}.toml"), tables["profile"])

@@ -12,6 +12,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.runtime.files import find_in_tree, is_directory, is_regular_file
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.times import MICROSECOND_NS, UtcNs
 from gateway.fix.codec.fields import parse_unsigned, timestamp_text
@@ -146,8 +147,10 @@ def _text(data: bytes) -> str:
 
 def find_transcripts(script: Path) -> list[Path]:
     """Return the transcripts under a directory, sorted by path, or the given file. Raises UsageError if none exist."""
-    found = sorted(file for kind in TRANSCRIPTS for file in script.rglob(kind)) if script.is_dir() else [script]
-    if not found or not found[0].is_file():
+    found = [script]
+    if is_directory(script):
+        found = sorted(file for kind in TRANSCRIPTS for file in find_in_tree(script, kind))
+    if not found or not is_regular_file(found[0]):
         allowed = f"a file, or a directory with {' or '.join(TRANSCRIPTS)}"
         raise UsageError(f"--script {script}: no transcript; allowed: {allowed}")
     return found
@@ -165,7 +168,7 @@ async def play_all(certification: Certification, script: Path) -> AsyncIterator[
             await _require_no_open_orders(certification, logon)
     async with _listen(certification) as accepted:
         for file, text, steps in read:
-            name = file.relative_to(script).as_posix() if script.is_dir() else file.name
+            name = file.relative_to(script).as_posix() if is_directory(script) else file.name
             digest = sha256(text.encode("latin-1")).hexdigest()
             yield TranscriptResult(name, digest, await _find_failure(certification, steps, accepted))
 

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta
 
 from exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
+from exchange.runtime.files import find_paths
 from exchange.runtime.patterns import matching
 from exchange.runtime.reasons import reason_of
 from ordinal.config.errors import ConfigErrors
@@ -245,7 +246,7 @@ class Case(Table, frozen=True, kw_only=True):
 
 def list_shipped_cases() -> list[str]:
     """Return the names of the cases that come with Ordinal."""
-    return sorted(file.stem for file in _SHIPPED.glob("*.toml"))
+    return sorted(file.stem for file in find_paths(_SHIPPED, "*.toml"))
 
 
 def load_case(name: str) -> Case:

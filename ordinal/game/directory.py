@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from ordinal.admin.entities.joining import generate_code
 from ordinal.config.loader import default_credentials_file
 from ordinal.game.case import CURRENCY, Case, parse_case
@@ -49,7 +49,7 @@ class GameDirectory:
     @property
     def has_game(self) -> bool:
         """Whether `ordinal game` has used this directory."""
-        return (self._files / "access.json").exists()
+        return path_exists(self._files / "access.json")
 
     def prepare(self, case: Case) -> None:
         """Write the venue's config, and store the case that the next game will have."""

@@ -8,7 +8,7 @@ from functools import cache
 from pathlib import Path
 
 from exchange.record_text import time_text
-from exchange.runtime.files import list_directory
+from exchange.runtime.files import is_directory, list_directory, path_exists
 from exchange.telemetry.status import GatewayStatus, find_part
 from exchange.telemetry.status_socket import fetch_status
 from gateway.fix.dictionary.tags import (
@@ -59,7 +59,7 @@ async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple
     for gateway in venue.processes_running("gateway"):
         sockets = [run_dir(root) / f"{gateway.name}.sock" for root in roots]
         notices += [f"{gateway.name} {notice}" for path in sockets if (notice := await _wait_written(path))]
-        if gateway.node is not None and not any(path.with_suffix(".json").exists() for path in sockets):
+        if gateway.node is not None and not any(path_exists(path.with_suffix(".json")) for path in sockets):
             elsewhere.append(f"{gateway.name} keeps its message log on node {gateway.node}; run this command there")
     directories = [directory for root in roots for directory in list_directory(logs_directory(root))]
     if session != UNIDENTIFIED and not any(session in list_sessions(each) for each in directories):
@@ -70,7 +70,7 @@ async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple
         notices.append(f"{session}: {DELETED_NOTICE}")
     if not venue.message_log:
         notices.append(f"{venue.file}: venue.message_log is false, so new messages are not logged")
-    if not directories and not any(run_dir(root).is_dir() for root in roots):
+    if not directories and not any(is_directory(run_dir(root)) for root in roots):
         raise UnreachableError([f"{data_dir}: no message log; {DATA_DIR_HINT}", *elsewhere])
     return directories, notices + elsewhere
 

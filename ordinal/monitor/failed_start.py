@@ -17,7 +17,7 @@ import msgspec
 from exchange.hosting import pending_commands
 from exchange.hosting.local_storage import read_stored_id
 from exchange.record_text import printable
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from exchange.runtime.reasons import kind_and_reason
 from exchange.runtime.times import UtcNs
 from ordinal.config.deployment import deployment_path
@@ -52,7 +52,7 @@ def record_failed_start(config: Path, data: Path | None, node: str | None = None
         lines = error.lines if isinstance(error, CommandError) else (kind_and_reason(error),)
         kept = tuple(printable(line)[:_MAX_LINE_LENGTH] for line in lines[:_MAX_LINES])
         with suppress(OSError, CommandError):  # the start's own error matters more
-            if data is not None or config.exists():  # otherwise nothing says which venue was meant
+            if data is not None or path_exists(config):  # otherwise nothing says which venue was meant
                 _save(config, _locate_data_dir(config, data, node), FailedStart(time.time_ns(), node, kept))
         raise
     with suppress(CommandError):
@@ -84,7 +84,7 @@ def _locate_data_dir(config: Path, data: Path | None, node: str | None) -> Path:
     if data is not None:
         return data
     default = default_data_dir(config)
-    return default / node if node is not None and os.path.isdir(default / node) else default  # noqa: PTH112
+    return default / node if node is not None and os.path.isdir(default / node) else default
 
 
 def _locate_spare(data_dir: Path, user: int) -> Path:

@@ -17,7 +17,7 @@ from exchange.hosting.service import Service
 from exchange.records.trading import scripts
 from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
 from exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from exchange.runtime.tasks import log_failure, spawn, watch
 from exchange.telemetry.log import last_error
 from gateway.run_gateway import Gateway, run_gateway
@@ -91,7 +91,7 @@ def write_config(directory: Path, is_exposed: bool) -> Venue:
     The venue's name ends with the run's ID suffix (see `run_ids`). The suffix is kept as long as the log exists.
     """
     config = directory / CONFIG_NAME
-    has_log = config.exists() and default_data_dir(config).exists()
+    has_log = path_exists(config) and path_exists(default_data_dir(config))
     stored = _NAME.search(config.read_text(errors="replace")) if has_log else None
     write_private_file(config, _CONFIG % (create_suffix() if stored is None else stored[1]))
     write_private_file(default_credentials_file(config), _CREDENTIALS)

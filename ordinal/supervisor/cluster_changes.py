@@ -21,6 +21,7 @@ from exchange.hosting.cluster_membership import (
     read_memberships,
 )
 from exchange.hosting.process_config import INDEXER, NATS_CONFIG, name_indexer
+from exchange.runtime.files import find_paths
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.moving import MOVE_GUIDE
 from ordinal.config.deployment import load_deployment
@@ -69,7 +70,7 @@ def _find_node_dirs(venue: Venue, parent: Path) -> dict[Path, str | None]:
     If none of the config's nodes has run there, all may have been renamed. The old directories are then included too.
     """
     names = set(venue.nodes)
-    configured = {path.parent.name for path in parent.glob(f"*/{NATS_CONFIG}")}
+    configured = {path.parent.name for path in find_paths(parent, f"*/{NATS_CONFIG}")}
     if names.isdisjoint(configured):
         names |= configured
     return {parent / name: name for name in sorted(names)}
@@ -99,7 +100,8 @@ def _check_generation(venue: Venue, data_dir: Path) -> None:
     The older logs lack the later orders, so a venue on them would issue the same IDs again.
     """
     configured = _settings(venue).generation
-    stores = {int(match[1] or 0): it for it in data_dir.glob("nats*") if (match := _STORE_NAME.fullmatch(it.name))}
+    candidates = find_paths(data_dir, "nats*")
+    stores = {int(match[1] or 0): it for it in candidates if (match := _STORE_NAME.fullmatch(it.name))}
     for generation, store in sorted(stores.items(), reverse=True):
         if generation > configured and any(it.is_complete for it in read_memberships(store).values()):
             problem = f"{configured}, but {store} has the logs of generation {generation}"

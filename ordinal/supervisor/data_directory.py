@@ -24,7 +24,7 @@ from exchange.hosting.local_storage import (
 )
 from exchange.hosting.pending_commands import PendingCommands
 from exchange.record_text import printable
-from exchange.runtime.files import make_directory, sync_directory, sync_file, write_private_file
+from exchange.runtime.files import find_paths, make_directory, sync_directory, sync_file, write_private_file
 from exchange.runtime.operating_system import unix_address
 from exchange.runtime.reasons import is_temporary, system_reason_of
 from exchange.runtime.remedies import format_command
@@ -68,7 +68,7 @@ def check_node(venue: Venue, node: str | None) -> None:
 
 def is_backup(directory: Path) -> bool:
     """Return whether `ordinal backup` has written to a directory."""
-    return os.path.isfile(directory / BACKUP_MARKER)  # noqa: PTH113 - Path.is_file raises for an unreadable directory
+    return os.path.isfile(directory / BACKUP_MARKER)
 
 
 def check_outside_backups(data_dir: Path) -> None:
@@ -100,9 +100,9 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     check_outside_backups(data)
     remedy = f"choose another directory, and to keep the venue, use ordinal move ({MOVE_GUIDE})"
     if venue.jetstream is None:
-        if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
+        if os.path.exists(data / _MARKER):
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
-        if os.path.isfile(data / RESTORE_MARKER):  # noqa: PTH113
+        if os.path.isfile(data / RESTORE_MARKER):
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
         check_own_log(venue, data)
         return data
@@ -205,7 +205,7 @@ def _list_used_dirs(venue: Venue, data_dir: Path) -> list[Path]:
     """Return the sequencer directories, or in a cluster the NATS stores, that already have data."""
     if venue.jetstream is not None:
         stores = (nats_store_dir(venue, each) for each in (data_dir, *(data_dir / node for node in venue.nodes)))
-        return [store for store in stores if any(store.glob("jetstream/*/streams/*"))]
+        return [store for store in stores if any(find_paths(store, "jetstream/*/streams/*"))]
     return [each for each in list_sequencer_dirs(venue, data_dir) if has_data(data_dir, each)]
 
 
@@ -358,7 +358,7 @@ def write_deployment(venue: Venue, data_dir: Path) -> None:
 
 def replace_sign_in_code(data_dir: Path, code: str | None) -> None:
     """Make `code` the console's only valid sign-in code. It is stored as an empty file that is named by its hash."""
-    for path in run_dir(data_dir).glob(sign_in_path(data_dir, "*").name):
+    for path in find_paths(run_dir(data_dir), sign_in_path(data_dir, "*").name):
         path.unlink(missing_ok=True)
     if code is not None:
         write_private_file(sign_in_path(data_dir, hash_token(code)), "")

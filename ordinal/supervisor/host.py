@@ -24,6 +24,7 @@ from exchange.hosting.service import EXIT_RESTART, Body, Process, Service
 from exchange.hosting.status_client import StatusClient
 from exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
 from exchange.records.trading.rules import LATEST_RULES
+from exchange.runtime.files import find_paths
 from exchange.runtime.operating_system import raise_descriptor_limit
 from exchange.runtime.reasons import kind_and_reason, reason_of
 from exchange.runtime.remedies import set_command_target
@@ -296,7 +297,7 @@ def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info"
 
 async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
     run_dir = Path(config.run_dir)
-    neighbours = (path.stem for path in run_dir.glob("*.json"))  # each process has its config there
+    neighbours = (path.stem for path in find_paths(run_dir, "*.json"))  # each process has its config there
     if problem := await find_old_processes(StatusClient(run_dir), neighbours, _NEIGHBOUR_TIMEOUT_S):
         log.error("cannot start", reason=problem)
         _write_reason(config, problem)

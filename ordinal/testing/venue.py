@@ -1,6 +1,6 @@
 """A sandbox in a child process, for the duration of a test or of a test run."""
 
-from __future__ import annotations  # so that `inspect.signature` works, although a type is not imported
+from __future__ import annotations  # `inspect.signature` would fail on a type that only type checkers import
 
 import json
 import os

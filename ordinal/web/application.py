@@ -11,6 +11,7 @@ from aiohttp.typedefs import Handler, Middleware
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from exchange.hosting.process_config import MonitorEntry
+from exchange.runtime.files import find_in_tree, is_regular_file
 from exchange.telemetry.status import FAILED
 from ordinal.api.errors import ApiError
 from ordinal.http.application import Defences, attempt_secret, create_application
@@ -101,7 +102,7 @@ def _create_proxy_guard(entry: MonitorEntry) -> Middleware:
 
 def list_static_routes(directory: Path, prefix: str) -> list[web.RouteDef]:
     """Return one route per file, so that no path from a client reaches the file system."""
-    files = (file for file in directory.rglob("*") if file.is_file())
+    files = (file for file in find_in_tree(directory, "*") if is_regular_file(file))
     return [web.get(f"{prefix}/{file.relative_to(directory)}", partial(serve_file, file)) for file in files]
 
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from exchange.runtime.files import find_paths
 from ordinal.http.application import send_response
 
 _PACKAGE = "ordinal_client"
@@ -88,7 +89,7 @@ def build_wheel() -> Wheel:
 def _read_sources() -> dict[str, str]:
     """Return the text of each file, by its path in the wheel."""
     files = {"ordinal.py": Path(__file__).with_name("client_loader.py").read_text("utf-8")}
-    found = (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern)))
+    found = (file for pattern in _SOURCES for file in find_paths(_ROOT, pattern))
     for file in (file for file in found if not file.name.startswith(_OPERATOR_PREFIXES)):
         path = file.relative_to(_ROOT)
         # Make the imports relative, so that they work under both package names. Python loads the package as `ordinal`,

@@ -51,6 +51,7 @@ from exchange.records.platform.checkpoints import (
     snapshot_stream,
 )
 from exchange.records.positions import End
+from exchange.runtime.files import find_in_tree
 from exchange.runtime.reasons import kind_and_reason, reason_of
 from exchange.runtime.tasks import log_failure, spawn, start_awaited
 from exchange.runtime.times import MonotonicSeconds
@@ -90,7 +91,7 @@ def encode_in_process(parts: Iterable[Part], reusable: Reusable) -> asyncio.Futu
 def digest_sources(root: Path) -> str:
     """Return the SHA-256, in hex, of the relative paths and contents of all Python files under `root`."""
     digest = sha256()
-    for path in sorted(root.rglob("[!.]*.py")):  # editors leave hidden lock files that cannot be read
+    for path in find_in_tree(root, "[!.]*.py"):  # editors leave hidden lock files that cannot be read
         source = path.read_bytes()
         digest.update(f"{path.relative_to(root).as_posix()} {len(source)}\n".encode())
         digest.update(source)

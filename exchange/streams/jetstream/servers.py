@@ -24,7 +24,7 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
-from exchange.runtime.certificate_trust import create_trusting_context
+from exchange.runtime.certificate_trust import create_verifying_context
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import start_awaited
 from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
@@ -251,7 +251,7 @@ class ServerChooser:
             self._handle_error(link, error)
 
         # Build a new TLS context for each connection, so that renewed certificates take effect.
-        tls = None if address.authorities is None else create_trusting_context(address.authorities)
+        tls = None if address.authorities is None else create_verifying_context(address.authorities)
         async with asyncio.timeout(self._silence_s):
             await client.connect(
                 link.url,

@@ -79,7 +79,7 @@ def _explain_unusable(directory: Path, error: OSError) -> str:
     user, path = find_user_name(os.geteuid()), shlex.quote(os.path.realpath(directory))
     if not isinstance(error, PermissionError | FileNotFoundError):
         remedy = "mount the disk for writing, and free or repair it"
-    elif os.path.exists(directory):  # noqa: PTH110 - Path.exists raises for an unreadable directory
+    elif os.path.exists(directory):
         remedy = f"check that the disk is mounted, and as root, run `chown -R {user} {path}`"
     else:
         remedy = f"mount the disk, and as root, run `install -d -o {user} -m 700 {path}`"

@@ -12,6 +12,7 @@ from exchange.hosting.local_storage import (
     save_accepted_losses,
 )
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.runtime.files import is_directory
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import LogTimeNs
 from ordinal.admin.attribution import Attribution
@@ -68,9 +69,9 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
 
 def _may_have_run(data_dir: Path) -> bool:
     """Return whether a venue may have run in a directory. An empty directory counts: it may be a replacement disk."""
-    if run_dir(data_dir).is_dir() or has_data(data_dir, data_dir):
+    if is_directory(run_dir(data_dir)) or has_data(data_dir, data_dir):
         return True
-    return data_dir.is_dir() and all(entry.name == "lost+found" for entry in data_dir.iterdir())
+    return is_directory(data_dir) and all(entry.name == "lost+found" for entry in data_dir.iterdir())
 
 
 def _name_logs(directories: list[Path]) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 
 from sqlalchemy import Connection, func, select
 
-from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.files import make_directory, path_exists, sync_directory, sync_file
 from exchange.runtime.remedies import format_install_remedy
 from exchange.runtime.times import UtcNs
 from gateway.fix.dictionary.tags import Tag
@@ -94,7 +94,7 @@ def rebuild_reporting(database: Database, config: DropCopyConfig, progress: Call
         with database.write(exclude="reporting") if start == starts[-1] else database.read() as connection:
             last = min(start + FILE_ROWS - 1, read_watermark(connection, "reporting"))
             rows, file = read_log(connection, start, last), _name_file(directory, start)
-            if len(rows) == last - start + 1 or not file.exists():
+            if len(rows) == last - start + 1 or not path_exists(file):
                 _replace_file(file, _build_table(rows))
                 written += 1
         progress(done, len(starts))

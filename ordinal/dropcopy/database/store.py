@@ -25,7 +25,7 @@ from sqlalchemy import (
 )
 from sqlalchemy.exc import ArgumentError
 
-from exchange.runtime.files import make_directory
+from exchange.runtime.files import make_directory, path_exists
 from exchange.runtime.remedies import format_command, format_install_remedy
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
@@ -121,7 +121,7 @@ class Database:
     def verify(self, identity: str) -> None:
         """Raise InvalidInputError unless the database has the current schema and belongs to this source."""
         absent = f"{self.name} has no drop-copy tables; create them with `{format_command('dropcopy run')}`"
-        if self.file and not self.file.exists():
+        if self.file and not path_exists(self.file):
             raise InvalidInputError(absent, key="database")
         with self.read() as connection:
             if not (version := _read_version(connection)):

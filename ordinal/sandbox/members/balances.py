@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from exchange.records.amounts import EXACT, EXACT_DECIMALS, Amount
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
 from ordinal.monitor.monitor import Monitor
@@ -30,7 +30,7 @@ class SandboxValuer(Valuer):
     def __init__(self, monitor: Monitor, source: MarketDataSource, file: Path) -> None:
         super().__init__(monitor, source)
         self._file = file
-        self._deposits = msgspec.json.decode(file.read_bytes(), type=_Deposits) if file.exists() else {}
+        self._deposits = msgspec.json.decode(file.read_bytes(), type=_Deposits) if path_exists(file) else {}
 
     def deposit(self, participant: str, asset: str, amount: Decimal) -> None:
         """Add to a balance. The participant need not exist yet. Raises ApiError."""

@@ -19,7 +19,7 @@ from exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Partic
 from exchange.records.trading.reference_data import SessionSet
 from exchange.records.trading.scripts import COUNTERPARTY
 from exchange.reference.venue_state import VenueState
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.api.errors import ApiError
@@ -65,7 +65,7 @@ class FirstUse:
         self._is_closed = False
         self._listed: set[str] = set()
         """The symbols that the venue is known to have."""
-        stored = msgspec.json.decode(file.read_bytes(), type=dict[str, Identity]) if file.exists() else {}
+        stored = msgspec.json.decode(file.read_bytes(), type=dict[str, Identity]) if path_exists(file) else {}
         self.names = {identity: name for name, identity in stored.items()}
         self.versions = {name.encode(): identity.begin_string.encode() for name, identity in stored.items()}
         """The BeginString(8) of each session."""
@@ -204,7 +204,7 @@ def _is_current(state: VenueState, session: Session) -> bool:
 
 def _read_listings(file: Path) -> Iterator[Listing]:
     """Yield the stored listings, oldest first. A listing appears again each time it has changed."""
-    if not file.exists():
+    if not path_exists(file):
         return
     for line in file.read_bytes().splitlines():
         with suppress(msgspec.DecodeError):  # skip the empty first line, and any line that a crash truncated

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from exchange.runtime.files import write_private_file
+from exchange.runtime.files import path_exists, write_private_file
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import log_failure, spawn
 from ordinal.errors import UsageError
@@ -35,7 +35,7 @@ class TlsPorts:
         import trustme  # here, because only this option needs it and it is slow to load
 
         self._file, key_file = directory / AUTHORITY_NAME, directory / _KEY_NAME
-        if not (self._file.exists() and key_file.exists()):
+        if not (path_exists(self._file) and path_exists(key_file)):
             created = trustme.CA(organization_name="Ordinal sandbox")
             write_private_file(key_file, created.private_key_pem.bytes().decode())
             write_private_file(self._file, created.cert_pem.bytes().decode())

@@ -24,6 +24,7 @@ from exchange.records.trading.entities import Units
 from exchange.records.trading.ids import format_order_id
 from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
 from exchange.reference.published_calendar import PublishedCalendar, read_calendar
+from exchange.runtime.files import find_paths
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import MICROSECOND_NS, UtcNs
 from exchange.streams.api import History, HistoryRemovedError, LogError
@@ -195,7 +196,7 @@ def _spell_name(value: Enum) -> str:
 
 
 def _list_messages(config: ProcessConfig, query: MessagesQuery) -> MessageList:
-    directories = sorted(logs_directory(Path(config.data_dir)).glob("*"))
+    directories = find_paths(logs_directory(Path(config.data_dir)), "*")
     notes = [DELETED_NOTICE] if has_deleted_entries(directories, query.session) else []
     if select_engine(config).is_clustered:
         notes.append("only the gateways on this node are included; the other nodes have message logs of their own")

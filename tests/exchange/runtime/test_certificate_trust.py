@@ -66,3 +66,11 @@ def test_venue_and_drop_copy_recorder_trust_each_other(files: Path) -> None:
 def test_certificate_of_another_authority_is_refused(files: Path) -> None:
     with pytest.raises(ssl.SSLCertVerificationError, match="unable to get local issuer certificate"):
         shake_hands(files, client_context(files / "authority.pem", files / "stranger.pem"))
+
+
+def test_intermediate_authority_is_not_trusted_without_its_root(files: Path) -> None:
+    intermediate = trustme.CA().create_child_ca()
+    intermediate.cert_pem.write_to_path(files / "intermediate.pem")
+    intermediate.issue_cert("venue").private_key_and_cert_chain_pem.write_to_path(files / "venue.pem")
+    with pytest.raises(ssl.SSLCertVerificationError, match="unable to get issuer certificate"):
+        shake_hands(files, client_context(files / "intermediate.pem", files / "member.pem"))

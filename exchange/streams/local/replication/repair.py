@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Protocol
 
 from exchange.records.positions import End
+from exchange.runtime.files import path_exists
 from exchange.runtime.tasks import limit_time, report_long_wait
 from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 from exchange.streams.api import LogError
@@ -354,7 +355,7 @@ def save_accepted_loss(data_dir: Path, loss: AcceptedLoss) -> None:
 
 def has_accepted_loss(data_dir: Path) -> bool:
     """Return whether an accepted loss is waiting for the next sequencer start, as after a restore. Raises OSError."""
-    return (data_dir / _ACCEPTED_LOSS).exists()
+    return path_exists(data_dir / _ACCEPTED_LOSS)
 
 
 def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:
