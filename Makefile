@@ -4,7 +4,8 @@
 # Prefer the version in .python-version: it is the newest for which QuickFIX, which many tests use, has a wheel.
 PREFERRED := python$(shell cat .python-version)
 NEWEST := python3.15
-PYTHONS := $(PREFERRED) python3 $(NEWEST)
+# Prefer an installation for all users too. Tests that change their user cannot run one in a home directory.
+PYTHONS := /usr/bin/$(PREFERRED) /usr/local/bin/$(PREFERRED) $(PREFERRED) python3 $(NEWEST)
 REQUIRE_VERSION := import sys; sys.exit(sys.version_info < (3, 14))
 PYTHON ?= $(shell for python in $(PYTHONS); do \
 	$$python -c 'import ensurepip; $(REQUIRE_VERSION)' 2>/dev/null && echo $$python && exit; \

@@ -194,7 +194,8 @@ class SavedFile:
     @cached_property
     def table(self) -> Table:
         """The file's table of contents, which is read on first use."""
-        with self.path.open("rb") as file:
+        # With the default buffer of 128 KiB, reading the magic number would read that much of every file of a backup.
+        with self.path.open("rb", buffering=8192) as file:
             magic = file.read(len(_MAGIC))
             if magic == _MAGIC:
                 return self._read_table(file)

@@ -37,6 +37,7 @@ def imitate_macos(replace: Callable[[object, str, object], None], delete: Callab
         for name in filter(re.compile(pattern).fullmatch, dir(module)):
             delete(module, name)
     replace(selectors, "DefaultSelector", selectors.PollSelector)
+    replace(os, "process_cpu_count", os.cpu_count)  # that of Linux calls sched_getaffinity
     for module, name, value in (*_imitate_limits(), *_imitate_full_sync(), *_imitate_clocks()):
         replace(module, name, value)
 

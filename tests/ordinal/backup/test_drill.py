@@ -66,7 +66,7 @@ class Nights:
         return output
 
     def add_stray_files(self) -> None:
-        for directory in list(self.folder.glob("**")):
+        for directory in list(self.folder.glob("**/")):
             (directory / self._chance.choice([".DS_Store", "Thumbs.db", "._sym-1.messages"])).write_text("stray")
         self.run_well()
 
