@@ -7,7 +7,6 @@ name entities that only the venue's log has, so such names are checked by `check
 
 import os
 import re
-import ssl
 import stat
 import tomllib
 from collections.abc import Iterable, Mapping
@@ -35,6 +34,7 @@ from exchange.records.trading.entities import (
     TradingHours,
 )
 from exchange.reference.venue_state import VenueState
+from exchange.runtime.certificate_trust import create_verifying_context
 from exchange.runtime.files import advise_private_mode, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.address import JETSTREAM
@@ -341,7 +341,7 @@ def _read_jetstream(text: object, errors: ConfigErrors, is_backup: bool) -> JetS
     table = structs.replace(table, **_locate_files(table, JETSTREAM, JETSTREAM_FILES, errors))
     if table.authorities is not None and not is_backup:
         try:
-            ssl.create_default_context(cafile=table.authorities)
+            create_verifying_context(table.authorities)
         except OSError as error:
             errors.add("jetstream.authorities", f"{system_reason_of(error)}; allowed: a file of PEM certificates")
     return table
