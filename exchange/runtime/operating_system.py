@@ -38,6 +38,8 @@ _POLL_S = 0.05
 _PR_SET_PDEATHSIG = 1
 _PIDFD_OPEN = 434
 """The number of the system call pidfd_open(2) on x86-64, ARM and RISC-V."""
+_LINUX_TCP_NOTSENT_LOWAT = 25
+"""The number of this socket option. Some Python builds for Linux, such as conda's, lack its name."""
 _PEER_CREDENTIALS = struct.Struct("3i")
 """`struct ucred`: process ID, user ID and group ID."""
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -254,7 +256,8 @@ def limit_unsent_bytes(connected: socket.socket) -> None:
     data nor send anything ahead of it. Bytes in flight do not count, so a link with high latency keeps its throughput.
     """
     with suppress(OSError, AttributeError):  # it is not a TCP socket, it has just closed, or the option is missing
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+        option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
+        connected.setsockopt(socket.IPPROTO_TCP, option, UNSENT_BYTES)
 
 
 def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:

@@ -33,6 +33,8 @@ _PART_BYTES = 8_192
 """The part of a body that counts as progress."""
 _CONCURRENT_REQUESTS = 100
 _RESET_ON_CLOSE = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
+_LINUX_TCP_NOTSENT_LOWAT = 25
+"""The number of this socket option. Some Python builds for Linux, such as conda's, lack its name."""
 _KEEPALIVE_S = 5
 """Below the servers' default timeouts, so that the client closes an idle connection first."""
 _CERTIFICATE_ALERTS = (
@@ -93,6 +95,10 @@ class HttpRequest:
     """Whether to use the pool although the request is not repeated. The caller must then retry after silence."""
     sent_bytes: int = 0
     received_bytes: int = 0
+
+    def note_sent(self, sent_bytes: int) -> None:
+        """Record how much of the body an attempt has sent."""
+        self.sent_bytes = max(self.sent_bytes, sent_bytes)
 
     def get_progress(self) -> int:
         """Return a number for `limit_time`. A retry changes it only by getting further than the earlier attempts."""
@@ -190,17 +196,12 @@ def _abandon(attempt: asyncio.Future[aiohttp.ClientResponse], keep: object = Non
 async def _begin(session: aiohttp.ClientSession, request: HttpRequest) -> aiohttp.ClientResponse:
     """Send a request, and return once its response has begun."""
     data: object = request.body or None
-    headers = request.headers
     if len(request.body) > _PART_BYTES:
-        data, headers = _split_body(request), {**headers, "Content-Length": str(len(request.body))}
+        from ordinal.client.long_body import LongBody  # it imports aiohttp
+
+        data = LongBody(request.body, _PART_BYTES, request.note_sent)
     with _convert_client_errors():
-        return await session.request(request.method, request.url, data=data, headers=headers)
-
-
-async def _split_body(request: HttpRequest) -> AsyncIterator[bytes]:
-    for start in range(0, len(request.body), _PART_BYTES):
-        request.sent_bytes = max(request.sent_bytes, start)
-        yield request.body[start : start + _PART_BYTES]
+        return await session.request(request.method, request.url, data=data, headers=request.headers)
 
 
 async def _read(response: aiohttp.ClientResponse, request: HttpRequest, silence_s: float | None) -> HttpResponse:
@@ -239,7 +240,8 @@ def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     created.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
     # Otherwise it would take a long body at once, whose progress would then be invisible. Windows lacks the option.
     with suppress(OSError, AttributeError):
-        created.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * _PART_BYTES)
+        option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
+        created.setsockopt(socket.IPPROTO_TCP, option, 2 * _PART_BYTES)
     return created
 
 

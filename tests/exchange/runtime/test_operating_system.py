@@ -108,6 +108,15 @@ def test_alias_of_a_long_directory_is_short_and_temporary(tmp_path: Path) -> Non
     assert not Path(alias, "file").exists()
 
 
+@needs_linux
+def test_unsent_bytes_are_limited_although_python_lacks_the_name_of_the_option(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as sender:
+        operating_system.limit_unsent_bytes(sender)
+        sender.setblocking(False)
+        assert sender.send(bytes(10_000_000)) < 500_000  # the peer's receive buffer takes a part too
+
+
 @pytest.mark.usefixtures("platform")
 def test_peer_of_the_same_user_is_trusted() -> None:
     left, right = socket.socketpair()

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import ssl
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -13,6 +14,7 @@ from aiohttp.typedefs import Handler
 
 from ordinal import AsyncClient
 from ordinal.client import Deposit, connect, connect_admin
+from ordinal.client.http import HttpRequest, open_client
 from ordinal.http.application import create_application, read_body, send_result
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
@@ -41,6 +43,14 @@ async def serve(handle: Handler, tls: ssl.SSLContext | None = None) -> AsyncIter
         await listener.close()
 
 
+def create_tls_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Return the context of a server, and that of a client which trusts it."""
+    authority, own, trusting = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context()
+    authority.issue_cert("127.0.0.1").configure_cert(own)
+    authority.configure_trust(trusting)
+    return own, trusting
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("scheme", ["http", "https"])
 async def test_long_bodies_outlast_the_timeouts(scheme: str) -> None:
@@ -49,9 +59,7 @@ async def test_long_bodies_outlast_the_timeouts(scheme: str) -> None:
             return await send_result(request, b'{"transaction": 1, "status": "ok"}', TIMEOUT_MS)
         return await send_result(request, b'{"instruments": [], "tokens": []}'.rjust(BODY_BYTES), TIMEOUT_MS)
 
-    authority, own, trusting = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context()
-    authority.issue_cert("127.0.0.1").configure_cert(own)
-    authority.configure_trust(trusting)
+    own, trusting = create_tls_contexts()
     async with serve(handle, own if scheme == "https" else None) as port, narrow_link(port, BITS_PER_S, 0) as link:
         url, timeout_s = f"{scheme}://127.0.0.1:{link.port}", TIMEOUT_MS / 1000
         async with (
@@ -62,6 +70,34 @@ async def test_long_bodies_outlast_the_timeouts(scheme: str) -> None:
             deposit = ledger.submit(Deposit("ACME", "1", "USD"), memo="x" * BODY_BYTES)
             instruments, outcome, listed = await asyncio.gather(member.list_instruments(), deposit, admin.list_tokens())
     assert (instruments, outcome.status, list(listed.tokens)) == ([], "ok", [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scheme", ["http", "https"])
+async def test_client_counts_little_more_as_sent_than_the_link_has_delivered(
+    scheme: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What waits in the client's buffers leaves unseen, and the time that it takes counts towards the timeout."""
+
+    async def handle(request: web.Request) -> web.StreamResponse:
+        await read_body(request, BODY_BYTES, LIMITS.timeout_ms)
+        return await send_result(request, b"{}", LIMITS.timeout_ms)
+
+    if sys.platform == "linux":
+        monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)  # as in conda's Python
+    own, trusting = create_tls_contexts()
+    async with (
+        serve(handle, own if scheme == "https" else None) as port,
+        narrow_link(port, BITS_PER_S, 0) as link,
+        open_client("", trusting) as client,
+    ):
+        request = HttpRequest("POST", f"{scheme}://127.0.0.1:{link.port}/", bytes(BODY_BYTES // 2), None)
+        sending, most_ahead = asyncio.create_task(client.send(request)), 0
+        while not sending.done():
+            most_ahead = max(most_ahead, request.sent_bytes - link.delivered_bytes)
+            await asyncio.sleep(0.01)
+    assert sending.result() == (200, b"{}")
+    assert most_ahead < 250_000
 
 
 @pytest.mark.parametrize("length", [0, BODY_BYTES], ids=["of a response", "of a request"])
