@@ -1,6 +1,6 @@
-"""Part `book`: the order book compared with other engines on one seeded workload.
+"""Part `book`: the order book compared with another engine on one seeded workload.
 
-Garbage collection is off, as in a matcher. Times are CPU times. All engines that report fills must agree on them.
+Garbage collection is off, as in a matcher. Times are CPU times. The engines must agree on the fills.
 """
 
 import heapq
@@ -40,11 +40,11 @@ Program = list[Event]
 
 @dataclass(slots=True)
 class Outcome:
-    """CPU time, and trade totals that show that the engines did the same work (None if not reported)."""
+    """CPU time, and trade totals that show that the engines did the same work."""
 
     seconds: float
-    fills: int | None
-    traded: int | None
+    fills: int
+    traded: int
 
 
 def book_program(events: int, depth: int = DEPTH, seed: int = SEED) -> Program:
@@ -121,7 +121,7 @@ def measure(options: Options, scratch: Path) -> list[Table]:
         for name, run in RUNNERS.items():
             with paused_collector():
                 outcomes[name].append(run(program))
-    if len({(it.fills, it.traded) for rounds in outcomes.values() for it in rounds if it.fills is not None}) != 1:
+    if len({(it.fills, it.traded) for rounds in outcomes.values() for it in rounds}) != 1:
         raise ValueError(f"the engines disagree: {outcomes}")
     rows = [[name, len(program) / median(it.seconds for it in rounds)] for name, rounds in outcomes.items()]
     return [Table(f"{len(program):,} orders and cancels", ["Order book", "Operations per CPU second"], rows)]
@@ -182,57 +182,7 @@ def run_lightmatchingengine(program: Program) -> Outcome:
     return Outcome(time.process_time() - start, fills, traded)
 
 
-def run_liquibook(program: Program) -> Outcome:
-    """Run `liquibook` without a listener. Fills are not reported, which favours it."""
-    return _run_liquibook(program, listen=False)
-
-
-def run_liquibook_listening(program: Program) -> Outcome:
-    """Run `liquibook` with a Python fill listener, as a venue would need."""
-    return _run_liquibook(program, listen=True)
-
-
-def _run_liquibook(program: Program, listen: bool) -> Outcome:
-    import liquibook
-
-    book = liquibook.liquibook_book_OrderBook()
-    book.set_symbol("BNCH")
-    listener = _fill_listener(liquibook)
-    if listen:
-        book.set_order_listener(listener)
-    orders: dict[int, Any] = {}
-    make, add, cancel = liquibook.SimpleOrder, book.add, book.cancel
-    start = time.process_time()
-    for number, side, limit, quantity in program:
-        if quantity:
-            order = orders[number] = make(side == BUY, limit, quantity)
-            add(order, 0)
-        else:
-            cancel(orders.pop(number))
-    seconds = time.process_time() - start
-    return Outcome(seconds, listener.fills if listen else None, listener.traded if listen else None)
-
-
-def _fill_listener(liquibook: Any) -> Any:
-    class FillListener(liquibook.OrderListener):  # type: ignore[misc]
-        def __init__(self) -> None:
-            super().__init__()
-            self.fills = self.traded = 0
-
-        def on_fill(self, maker: Any, taker: Any, quantity: int, cost: int) -> None:
-            self.fills += 1
-            self.traded += quantity
-
-        def _ignore(self, *details: Any) -> None: ...
-
-        on_accept = on_reject = on_cancel = on_cancel_reject = on_replace = on_replace_reject = _ignore
-
-    return FillListener()
-
-
 RUNNERS: dict[str, Callable[[Program], Outcome]] = {
     "Ordinal": run_ordinal,
-    "liquibook (C++), fills not reported": run_liquibook,
-    "liquibook (C++), fills reported": run_liquibook_listening,
     "lightmatchingengine": run_lightmatchingengine,
 }
