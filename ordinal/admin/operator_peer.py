@@ -263,13 +263,16 @@ class OperatorPeer:
         self._writers[partition, opened.name] = opened
         return opened.name
 
-    async def claim(self, partition: str, stream: str, is_patient: bool = False) -> None:
+    async def claim(self, partition: str, stream: str) -> None:
         """Claim a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long.
 
-        By default, the current owner is fenced as soon as it fails to answer one liveness probe. With `is_patient`, it
-        has `owner_grace_ms` to answer.
+        On a cluster, the engine takes the stream from an owner that has been silent for `owner_grace_ms`. One
+        unanswered probe proves nothing: the owner may be busy, or may just have left the stream to another command.
+
+        The local engine waits for an owner only after a restart of the sequencer. That wait would delay every start of
+        the venue, so this claim skips it.
         """
-        token = NEXT_TOKEN
+        is_local, token = self.venue.jetstream is None, NEXT_TOKEN
         try:
             async with limit_time(TIMEOUT_S):
                 while (partition, stream) not in self._writers:
@@ -277,10 +280,10 @@ class OperatorPeer:
                         claim = partial(self._clients[partition].claim, partition, stream, token, is_wanted=True)
                         self._writers[partition, stream] = await retry_until_connected(claim)
                     except ClaimRejectedError as error:
-                        # RETURNING means that the owner has not answered. Preempt it with a higher fencing token. That
-                        # is safe even if it is alive, because its further writes are rejected.
-                        is_silent = error.reject_reason is ClaimRejectReason.RETURNING and not is_patient
-                        token = time.time_ns() // MILLISECOND_NS if is_silent else NEXT_TOKEN
+                        # A higher fencing token preempts the owner. That is safe even if the owner is alive, because
+                        # its further writes are rejected.
+                        preempts = is_local and error.reject_reason is ClaimRejectReason.RETURNING
+                        token = time.time_ns() // MILLISECOND_NS if preempts else NEXT_TOKEN
                         await asyncio.sleep(_POLL_S)
         except TimeoutError:
             raise self._busy_error(partition) from None

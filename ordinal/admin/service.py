@@ -224,7 +224,7 @@ class OperatorService:
             try:
                 async with self._context.connect() as peer:
                     if not await self._writer.is_reconciled(peer):
-                        await self._writer.claim(peer, is_patient=True)  # the plan's own writer may only be slow
+                        await self._writer.claim(peer)
                         if (await self._writer.reconcile(peer)).records:
                             log.warning("interrupted plan completed")
                 logged = ""

@@ -138,9 +138,9 @@ class VenueWriter:
         self._agreed: dict[str, tuple[int, int]] = {}
         """By partition, the lengths of `log.changed` and of the partition's `changed` when the two last agreed."""
 
-    async def claim(self, peer: OperatorPeer, is_patient: bool = False) -> VenueState:
+    async def claim(self, peer: OperatorPeer) -> VenueState:
         """Fence every other writer, and return the venue's state. Raises UnreachableError."""
-        await peer.claim(COMMAND, plans.STREAM, is_patient)
+        await peer.claim(COMMAND, plans.STREAM)
         return await self.log.update(peer)
 
     async def plan(self, wanted: Wanted, who: str = CONFIG, why: str = "") -> Plan:

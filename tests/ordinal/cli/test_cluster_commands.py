@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.trading import plans
 from exchange.streams.jetstream.client import Ownership
@@ -26,6 +27,7 @@ from ordinal.cli.app import run_command
 from ordinal.client import connect_admin
 from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
+from ordinal.errors import CheckFailedError
 from tests.kit.configs import CLUSTER, write_cluster
 from tests.kit.ports import free_port_base
 from tests.kit.program import ordinal
@@ -241,7 +243,7 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
     )
 
 
-async def test_patient_claim_leaves_the_plan_log_to_a_command_that_misses_a_probe(
+async def test_claim_leaves_the_plan_log_to_a_command_that_misses_a_probe(
     venue: RunningVenue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probes: list[bytes] = []
@@ -256,9 +258,24 @@ async def test_patient_claim_leaves_the_plan_log_to_a_command_that_misses_a_prob
     connect_peer = partial(operator_peer, config, tmp_path)
     async with connect_peer() as monitor, asyncio.TaskGroup() as tasks, connect_peer() as command:
         await command.claim(COMMAND, plans.STREAM)
-        claim = tasks.create_task(monitor.claim(COMMAND, plans.STREAM, is_patient=True))
+        claim = tasks.create_task(monitor.claim(COMMAND, plans.STREAM))
         await until(lambda: len(probes) > 2 or claim.done())
         assert not claim.done()
+
+
+async def test_claim_takes_the_plan_log_from_a_command_that_stays_silent(
+    venue: RunningVenue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def hang(_: Ownership, request: bytes) -> bytes:
+        return await asyncio.sleep(3600, b"held")
+
+    monkeypatch.setattr(Ownership, "_answer_probe", hang)
+    connect_peer = partial(operator_peer, load_venue(venue.config, port_base=venue.port_base), tmp_path)
+    async with connect_peer() as hung, connect_peer() as command:
+        await hung.claim(COMMAND, plans.STREAM)
+        await command.claim(COMMAND, plans.STREAM)
+        with pytest.raises(CheckFailedError, match="another operator's command has taken over the stream"):
+            await hung.publish(COMMAND, plans.STREAM, [encode(plans.NoticesSent())])
 
 
 def test_apply_changes_reference_data(run: Run, venue: RunningVenue) -> None:
