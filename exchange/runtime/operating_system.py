@@ -255,7 +255,7 @@ def limit_unsent_bytes(connected: socket.socket) -> None:
     The kernel would otherwise queue megabytes, which take minutes on a slow link. The sender could neither replace that
     data nor send anything ahead of it. Bytes in flight do not count, so a link with high latency keeps its throughput.
     """
-    with suppress(OSError, AttributeError):  # it is not a TCP socket, it has just closed, or the option is missing
+    with suppress(OSError, AttributeError):  # the socket is not TCP or has just closed, or the system lacks the option
         option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
         connected.setsockopt(socket.IPPROTO_TCP, option, UNSENT_BYTES)
 

@@ -54,7 +54,7 @@ class StreamLimits:
     owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions.
 
-    On JetStream, it is how long a gateway must be silent before another may take its sessions.
+    On JetStream, it is how long a gateway or an operator's command must be silent before another may take its streams.
     """
     optional_committer_wait_s: int = 3
     """How long a starting sequencer waits to compare logs with committers that `settle_level` does not require."""

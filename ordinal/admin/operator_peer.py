@@ -266,11 +266,12 @@ class OperatorPeer:
     async def claim(self, partition: str, stream: str) -> None:
         """Claim a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long.
 
-        On a cluster, the engine takes the stream from an owner that has been silent for `owner_grace_ms`. One
-        unanswered probe proves nothing: the owner may be busy, or may just have left the stream to another command.
+        On a cluster, the engine takes the stream from an owner that has disconnected, or has been silent for
+        `owner_grace_ms`. One unanswered probe proves nothing. The owner may be busy. Or it may have disconnected during
+        the probe, and another command may own the stream by now.
 
-        The local engine waits for an owner only after a restart of the sequencer. That wait would delay every start of
-        the venue, so this claim skips it.
+        The local engine waits for an owner only after a restart of the sequencer. A claim of this peer never waits for
+        that, because every start of the venue makes such a claim.
         """
         is_local, token = self.venue.jetstream is None, NEXT_TOKEN
         try:

@@ -196,10 +196,10 @@ def _abandon(attempt: asyncio.Future[aiohttp.ClientResponse], keep: object = Non
 async def _begin(session: aiohttp.ClientSession, request: HttpRequest) -> aiohttp.ClientResponse:
     """Send a request, and return once its response has begun."""
     data: object = request.body or None
-    if len(request.body) > _PART_BYTES:
-        from ordinal.client.long_body import LongBody  # it imports aiohttp
+    if len(request.body) > _PART_BYTES or request.method == "PUT":
+        from ordinal.client.request_body import RequestBody  # it imports aiohttp
 
-        data = LongBody(request.body, _PART_BYTES, request.note_sent)
+        data = RequestBody(request.body, _PART_BYTES, request.note_sent)
     with _convert_client_errors():
         return await session.request(request.method, request.url, data=data, headers=request.headers)
 
@@ -238,7 +238,7 @@ def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     created = socket.socket(*address[:3])
     # Otherwise the kernel would still deliver an abandoned request if the network came back minutes later.
     created.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-    # Otherwise it would take a long body at once, whose progress would then be invisible. Windows lacks the option.
+    # Otherwise the kernel would take a long body at once, which would hide its progress. Windows lacks the option.
     with suppress(OSError, AttributeError):
         option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
         created.setsockopt(socket.IPPROTO_TCP, option, 2 * _PART_BYTES)

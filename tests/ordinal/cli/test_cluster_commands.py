@@ -256,9 +256,9 @@ async def test_claim_leaves_the_plan_log_to_a_command_that_misses_a_probe(
     monkeypatch.setattr(Ownership, "_answer_probe", miss_first_probe)
     config = load_venue(venue.config, port_base=venue.port_base)
     connect_peer = partial(operator_peer, config, tmp_path)
-    async with connect_peer() as monitor, asyncio.TaskGroup() as tasks, connect_peer() as command:
+    async with connect_peer() as waiting, asyncio.TaskGroup() as tasks, connect_peer() as command:
         await command.claim(COMMAND, plans.STREAM)
-        claim = tasks.create_task(monitor.claim(COMMAND, plans.STREAM))
+        claim = tasks.create_task(waiting.claim(COMMAND, plans.STREAM))
         await until(lambda: len(probes) > 2 or claim.done())
         assert not claim.done()
 

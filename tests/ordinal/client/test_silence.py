@@ -163,3 +163,20 @@ async def test_cancel_all_waits_for_a_first_attempt_that_the_venue_has_delayed()
 def test_only_a_queue_delays_heartbeats(sent: tuple[int, ...], arrived: tuple[int, ...], delays: list[int]) -> None:
     times = [datetime.fromtimestamp(each, UTC) for each in sent]
     assert [round(delay) for delay in map(HeartbeatClock().measure_delay, times, arrived, strict=True)] == delays
+
+
+@pytest.mark.parametrize("why", ["", "x" * 20_000], ids=["short", "long"])
+async def test_operators_change_is_not_repeated_if_its_connection_is_lost(why: str) -> None:
+    """The venue may have made the change. A repeat would hide that behind its own error, such as `unreachable`."""
+    methods: list[str] = []
+
+    async def handle(request: web.BaseRequest) -> web.Response:
+        await request.read()
+        methods.append(request.method)
+        request.transport.close()
+        return web.Response()
+
+    async with RawTestServer(handle) as server, connect_admin(str(server.make_url(""))) as admin:
+        with pytest.raises(ApiError) as raised:
+            await admin.add_participant("DUNE", {}, why)
+    assert (raised.value.code, methods) == ("outcome_unknown", ["PUT"])

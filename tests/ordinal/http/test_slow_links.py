@@ -77,7 +77,7 @@ async def test_long_bodies_outlast_the_timeouts(scheme: str) -> None:
 async def test_client_counts_little_more_as_sent_than_the_link_has_delivered(
     scheme: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What waits in the client's buffers leaves unseen, and the time that it takes counts towards the timeout."""
+    """The client cannot see its buffers drain, so the time that this takes counts towards its timeout."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
         await read_body(request, BODY_BYTES, LIMITS.timeout_ms)
