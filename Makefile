@@ -92,9 +92,10 @@ $(VENV)/.collected: $(INSTALLED_TEST)
 
 # Each run lists its slowest tests, so that a log shows where the time goes.
 LONG := $(BIN)/pytest -m "long and not soak" --durations 40
-# These run one at a time. A cluster that recovers from a fault, or a class of 130 members, needs both cores to keep the
-# product's timeouts.
-ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py tests/processes/test_class_of_consoles.py
+# These run one at a time. A cluster that recovers from a fault, or a venue whose 130 or 150 members all act at once,
+# needs both cores to keep the product's timeouts.
+ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py tests/processes/test_class_of_consoles.py \
+	tests/processes/test_overload_benchmark.py
 # These only compute. They have no deadline on the real clock, so they can use the CPU time that the others leave.
 COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outputs.py \
 	tests/ordinal/web/public_api/test_ranges.py \
