@@ -229,7 +229,7 @@ async def test_running_venue_stops_trading_when_its_log_is_deleted(scratch: Path
     edit_config(config, ("segment_blocks = 60\n", ""))  # creating the next segment would fail too
     with start_venue(folder) as venue:
         await trade(venue, 1)
-        shutil.rmtree(folder / deleted)
+        shutil.rmtree(folder / deleted, ignore_errors=True)  # the venue may create a file in it meanwhile
         (failure, *_) = venue.wait_for_events("log failed, appending stopped")
         assert failure["reason"].startswith("The open segment was deleted, moved or replaced")
         venue.wait_for_events("process failed", child="main")
