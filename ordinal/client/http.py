@@ -196,10 +196,10 @@ def _abandon(attempt: asyncio.Future[aiohttp.ClientResponse], keep: object = Non
 async def _begin(session: aiohttp.ClientSession, request: HttpRequest) -> aiohttp.ClientResponse:
     """Send a request, and return once its response has begun."""
     data: object = request.body or None
-    if len(request.body) > _PART_BYTES or request.method == "PUT":
-        from ordinal.client.request_body import RequestBody  # it imports aiohttp
+    if len(request.body) > _PART_BYTES:
+        from ordinal.client.long_body import LongBody  # it imports aiohttp
 
-        data = RequestBody(request.body, _PART_BYTES, request.note_sent)
+        data = LongBody(request.body, _PART_BYTES, request.note_sent)
     with _convert_client_errors():
         return await session.request(request.method, request.url, data=data, headers=request.headers)
 
@@ -245,6 +245,18 @@ def _create_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     return created
 
 
+async def _send_changes_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """Keep aiohttp from sending a PUT or a DELETE again after a lost connection. This is a middleware of aiohttp.
+
+    The venue may have executed the first request, but the caller would see only the outcome of the second. aiohttp
+    repeats a request only after one of its own errors, so this converts them before aiohttp sees them.
+    """
+    if request.method == "GET":
+        return await send(request)
+    with _convert_client_errors():
+        return await send(request)
+
+
 def create_session(
     token: str, tls: ssl.SSLContext | None, socket_path: str | None = None, is_pooled: bool = True
 ) -> aiohttp.ClientSession:
@@ -266,7 +278,9 @@ def create_session(
         connector = aiohttp.UnixConnector(socket_path, keepalive_timeout=_KEEPALIVE_S)
     headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT}
     headers |= {"Authorization": f"Bearer {token}"} if token else {}
-    return aiohttp.ClientSession(connector=connector, headers=headers, timeout=aiohttp.ClientTimeout())
+    return aiohttp.ClientSession(
+        connector=connector, headers=headers, timeout=aiohttp.ClientTimeout(), middlewares=(_send_changes_once,)
+    )
 
 
 def format_target(path: str, parameters: Mapping[str, str]) -> str:

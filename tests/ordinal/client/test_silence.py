@@ -180,3 +180,28 @@ async def test_operators_change_is_not_repeated_if_its_connection_is_lost(why: s
         with pytest.raises(ApiError) as raised:
             await admin.add_participant("DUNE", {}, why)
     assert (raised.value.code, methods) == ("outcome_unknown", ["PUT"])
+
+
+async def test_members_cancel_has_an_unknown_outcome_if_the_venue_dies_after_reading_it() -> None:
+    async def die(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        server.close()
+        writer.close()
+
+    server = await asyncio.start_server(die, "127.0.0.1", 0)
+    async with AsyncClient(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout_s=2) as member:
+        with pytest.raises(ApiError) as raised:
+            await member.cancel_all()
+    assert raised.value.code == "outcome_unknown"
+
+
+@pytest.mark.parametrize("why", ["x", "x" * 20_000], ids=["short", "long"])
+async def test_operators_change_follows_a_redirect(why: str) -> None:
+    async def handle(request: web.BaseRequest) -> web.Response:
+        body = await request.json()
+        if request.path != "/moved":
+            return web.Response(status=308, headers={"Location": "/moved"})
+        return web.json_response({"message": body["why"], "changes": []})
+
+    async with RawTestServer(handle) as server, connect_admin(str(server.make_url(""))) as admin:
+        assert (await admin.add_participant("DUNE", {}, why)).message == why
