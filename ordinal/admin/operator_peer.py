@@ -99,7 +99,11 @@ class Confirmation:
     """Collects the positions of a command's records, and the matcher's response. Subscribe it before publishing."""
 
     def __init__(
-        self, writer: Publication, count: int, await_matcher: bool, is_response: _ResponseTest = _is_response
+        self,
+        writer: Publication,
+        payloads: Sequence[bytes],
+        await_matcher: bool,
+        is_response: _ResponseTest = _is_response,
     ) -> None:
         self.reading = False
         self.positions: list[Position] = []
@@ -113,8 +117,9 @@ class Confirmation:
         """
         self._partition = writer.partition
         self._stream = writer.name
+        self._payloads = payloads
         self._next = writer.next
-        self._end = writer.next + count
+        self._end = writer.next + len(payloads)
         self._await_matcher = await_matcher
         self._is_response = is_response
 
@@ -153,8 +158,9 @@ class Confirmation:
     def on_records(self, run: ReadRun) -> None:
         """Collect the positions of the published records, then the response that follows them."""
         if run.stream == self._stream:
-            for offset in range(len(run.payloads)):
-                if run.first + offset == self._next < self._end:
+            for offset, payload in enumerate(run.payloads):
+                # A command that has taken over the stream writes other records at the same positions.
+                if run.first + offset == self._next < self._end and payload == self._payloads[len(self.positions)]:
                     self.positions.append(Position(run.position + offset))
                     self._next = StreamPosition(self._next + 1)
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
@@ -393,7 +399,7 @@ class OperatorPeer:
         the records got and, unless they are `repeatable`, warns the operator against publishing them twice.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
-        confirmation = Confirmation(writer, len(payloads), await_matcher, is_response)
+        confirmation = Confirmation(writer, payloads, await_matcher, is_response)
         if not payloads:
             return confirmation
         streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
@@ -409,7 +415,7 @@ class OperatorPeer:
                 await _wait_until(lambda: confirmation.has_reached(writer.next) or writer.lost, client)
             await _wait_until(lambda: confirmation.done or writer.lost, client, lambda: confirmation.earlier_runs)
             if writer.lost:
-                raise ForeignRecordsError("another operator's command has taken over the stream")
+                raise ForeignRecordsError("another operator's command has taken over the stream, so it may be lost")
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
             raise CheckFailedError(self._describe_incomplete(writer, confirmation, error, repeatable)) from error
         return confirmation
@@ -431,7 +437,7 @@ class OperatorPeer:
         self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
     ) -> str:
         partition, tail = writer.partition, format_command("tail", writer.partition)
-        if confirmation.durable:
+        if confirmation.durable and isinstance(error, TimeoutError):
             position = confirmation.positions[0]
             advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
             return (

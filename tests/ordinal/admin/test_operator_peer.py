@@ -25,6 +25,7 @@ from tests.kit.running_venue import RunningVenue
 from tests.ordinal.monitor.demo_status import ACME_SESSION, hosted, process_status
 
 pytestmark = pytest.mark.long
+WRITER = SimpleNamespace(partition="sym-1", name="operator", next=0)
 
 
 def create_client(data: Path) -> AdminClient:
@@ -50,7 +51,7 @@ async def test_matcher_timeout_reports_the_position_and_the_command_applies_late
 
 
 def test_only_the_matchers_answers_to_earlier_records_count_as_progress() -> None:
-    confirmation = Confirmation(SimpleNamespace(partition="sym-1", name="operator", next=0), 1, await_matcher=True)
+    confirmation = Confirmation(WRITER, [b""], await_matcher=True)
     confirmation.on_records(read_run("operator", [b""], position=100))
     progress = []
     for position, cause in enumerate((98, 99, 101), 102):
@@ -60,6 +61,12 @@ def test_only_the_matchers_answers_to_earlier_records_count_as_progress() -> Non
         confirmation.on_records(read_run("tape", [answer], position=position, first=position))
         progress.append(confirmation.earlier_runs)
     assert progress == [1, 2, 2]
+
+
+def test_records_of_a_command_that_has_taken_over_the_stream_confirm_nothing() -> None:
+    confirmation = Confirmation(WRITER, [b"revoke", b"commit"], await_matcher=False)
+    confirmation.on_records(read_run("operator", [b"other change", b"commit"], position=100))
+    assert (confirmation.done, confirmation.positions) == (False, [])
 
 
 async def test_sequencer_timeout_before_sending_reports_nothing_published(

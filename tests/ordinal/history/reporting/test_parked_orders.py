@@ -5,6 +5,7 @@ from pathlib import Path
 
 from exchange.hosting.engine import open_local_history
 from exchange.records.amounts import pack_amount, to_exact
+from exchange.records.codec import encode
 from exchange.records.trading import operator_commands
 from exchange.records.trading.credit import CREDIT, GrantBudget
 from exchange.records.trading.operator_commands import KillScope
@@ -63,8 +64,9 @@ async def test_a_kill_switch_that_cancels_a_parked_order_is_confirmed(market: Ma
     async with market.running():
         await market.send("sym-1", "refdata", CHECKED)
         await market.order("ACME-1", "A1", "BUY 1 ALFA 1000")
-        confirmation = Confirmation(await market.open_writer("sym-1", operator_commands.STREAM), 1, await_matcher=True)
         command = kill_switch_set(KillScope.PARTICIPANT, "ACME", who="ada")
+        writer = await market.open_writer("sym-1", operator_commands.STREAM)
+        confirmation = Confirmation(writer, [encode(command)], await_matcher=True)
         await market.send("sym-1", operator_commands.STREAM, command)
     history = open_local_history(market.data)
     for run in history.runs("sym-1", 0, history.partitions["sym-1"].end, lambda stream: True):
