@@ -112,7 +112,8 @@ class RequestJournal:
                     return None
                 first_digest, outcome = self._requests[who, key]
         except CommandError as error:
-            raise UnreachableError(f"{KEY_HEADER}: cannot be stored, so the request has not run: {error}") from error
+            outcome_text = "this attempt has not run, although an earlier one with this key may have"
+            raise UnreachableError(f"{KEY_HEADER}: cannot be stored, so {outcome_text}: {error}") from error
         if is_urgent and not _is_definite(outcome) and digest == first_digest:
             return None
         return _replay(digest, first_digest, outcome)
