@@ -2,6 +2,11 @@
 
 This module does its own TLS. The event loop's TLS would decrypt all waiting input in one go, outside any turn, so its
 CPU time could be neither limited nor charged to the peer.
+
+A protocol with a rate limit of its own can do without the turns. That limit sees only decrypted data, but a peer can
+also send TLS records that carry none, such as key updates. So a connection whose input is mostly such *overhead* takes
+turns again. A peer that asks for a renegotiation is disconnected, because TLS would answer each request with an alert,
+and the alerts would pile up if the peer did not read them.
 """
 
 import asyncio
@@ -25,6 +30,10 @@ A turn then takes only about a millisecond, even for the costliest input: HTTP c
 """
 _UNMETERED_SLICE_BYTES = 64 * 1024
 _RECORD_BYTES = 16 * 1024
+_ENCRYPTED_PER_DECRYPTED_BYTE = 4
+"""Input beyond this ratio counts as overhead. The shortest FIX message, in a record of its own, stays well below it."""
+_MAX_OVERHEAD_BYTES = 2 * _RECORD_BYTES
+"""It exceeds one record, because an incomplete record looks like overhead until its end arrives."""
 _HANDSHAKE_TURNS = 4
 """The turns that a new TLS connection needs: one to open the transport, two for the handshake, and one to read."""
 _CROWD = 32
@@ -57,6 +66,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._slice = bytearray()
         self._held_bytes = 0
         """The size of the input that waits for a turn. The socket is not read meanwhile."""
+        self._overhead_bytes = 0
+        """The recent TLS input that has carried no data. Data reduces it again."""
         self._gathered: list[bytes] | None = None
         """The writes that have been buffered since `gather_output`, or None if writes are not being buffered."""
         self._is_paused = False
@@ -83,7 +94,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         return False
 
     def on_tls_failed(self, reason: str) -> None:
-        """Handle a failed handshake. The connection is then closed."""
+        """Handle a failed handshake, or a request for a renegotiation. The connection is then closed."""
 
     def on_closed(self) -> None:
         """Handle the end of the connection."""
@@ -230,7 +241,9 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._held_bytes = nbytes
         if not self._is_metered:
             self._process_slice()
-            if len(self._slice) == nbytes == SLICE_BYTES:
+            if self._overhead_bytes > _MAX_OVERHEAD_BYTES:
+                self._is_metered, self._slice = True, bytearray(SLICE_BYTES)
+            elif len(self._slice) == nbytes == SLICE_BYTES:
                 self._slice = bytearray(_UNMETERED_SLICE_BYTES)
         elif not self.share.run_in_turn(self._process_slice) and self._raw is not None:
             self._raw.pause_reading()
@@ -260,6 +273,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             if self._is_negotiating:
                 tls.do_handshake()
                 self._is_negotiating = False
+                self._flush()
             # Read only while data is pending. Reading until SSLWantReadError would cost an exception every time.
             while self._incoming.pending or tls.pending():
                 if not (record := tls.read(_RECORD_BYTES)):
@@ -272,10 +286,18 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         except ssl.SSLError as error:
             if self._is_negotiating:
                 self.on_tls_failed(error.reason or reason_of(error))
+        plain = b"".join(records)
+        overhead_bytes = len(data) - _ENCRYPTED_PER_DECRYPTED_BYTE * len(plain)
+        self._overhead_bytes = max(0, self._overhead_bytes + overhead_bytes)
+        # An open connection of TLS 1.2 answers no other input by itself. During the handshake, it has no version yet.
+        is_renegotiating = self._outgoing.pending > 0 and not has_ended and tls.version() == "TLSv1.2"
         self._flush()
-        if records:
-            receive(b"".join(records))
-        if has_ended:
+        if plain:
+            receive(plain)
+        if is_renegotiating:
+            self.on_tls_failed("RENEGOTIATION_NOT_SUPPORTED")
+            self.abort()
+        elif has_ended:
             self.eof_received()
 
     def pause_reading(self) -> None:
