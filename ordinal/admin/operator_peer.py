@@ -415,7 +415,9 @@ class OperatorPeer:
                 await _wait_until(lambda: confirmation.has_reached(writer.next) or writer.lost, client)
             await _wait_until(lambda: confirmation.done or writer.lost, client, lambda: confirmation.earlier_runs)
             if writer.lost:
-                raise ForeignRecordsError("another operator's command has taken over the stream, so it may be lost")
+                raise ForeignRecordsError(
+                    "another operator's command has taken over the stream, so this one may be lost"
+                )
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
             raise CheckFailedError(self._describe_incomplete(writer, confirmation, error, repeatable)) from error
         return confirmation
@@ -437,7 +439,7 @@ class OperatorPeer:
         self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
     ) -> str:
         partition, tail = writer.partition, format_command("tail", writer.partition)
-        if confirmation.durable and isinstance(error, TimeoutError):
+        if confirmation.durable and not isinstance(error, ForeignRecordsError):
             position = confirmation.positions[0]
             advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
             return (

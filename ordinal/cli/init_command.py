@@ -31,7 +31,7 @@ from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
-# After the first start, a change of instruments, members or risk controls needs `ordinal apply`, not a restart.
+# After the first start, use `ordinal apply` to change instruments, members or risk controls. A restart does not.
 
 [venue]
 name = "venue"
@@ -100,7 +100,7 @@ purpose = "market_data"
 _PREDICTION_CONFIG = """\
 # An Ordinal prediction market. The Ordinal repository has its guide in docs/venue/prediction-market.md,
 # and describes the keys in docs/reference/config.md.
-# After the first start, a change of instruments, members or risk controls needs `ordinal apply`, not a restart.
+# After the first start, use `ordinal apply` to change instruments, members or risk controls. A restart does not.
 
 [venue]
 name = "venue"
