@@ -69,6 +69,7 @@ class _TlsSocket(MeteredSocket):
     """The TLS transport of a FIX connection.
 
     Until the Logon, the CPU time of the handshake and of decryption is charged to the peer's address (see `turns.py`).
+    After the Logon, that applies only to a connection whose records carry little data.
     """
 
     def __init__(

@@ -5,8 +5,7 @@ CPU time could be neither limited nor charged to the peer.
 
 A protocol with a rate limit of its own can do without the turns. That limit sees only decrypted data, but a peer can
 also send TLS records that carry none, such as key updates. So a connection whose input is mostly such *overhead* takes
-turns again. A peer that asks for a renegotiation is disconnected, because TLS would answer each request with an alert,
-and the alerts would pile up if the peer did not read them.
+turns again, until it ends.
 """
 
 import asyncio
@@ -30,10 +29,13 @@ A turn then takes only about a millisecond, even for the costliest input: HTTP c
 """
 _UNMETERED_SLICE_BYTES = 64 * 1024
 _RECORD_BYTES = 16 * 1024
-_ENCRYPTED_PER_DECRYPTED_BYTE = 4
-"""Input beyond this ratio counts as overhead. The shortest FIX message, in a record of its own, stays well below it."""
+_ENCRYPTED_PER_DECRYPTED_BYTE = 2
+"""Input beyond this ratio counts as overhead. A Heartbeat in a TLS record of its own stays below it."""
 _MAX_OVERHEAD_BYTES = 2 * _RECORD_BYTES
-"""It exceeds one record, because an incomplete record looks like overhead until its end arrives."""
+"""The overhead above which a connection takes turns again.
+
+It exceeds one record, because an incomplete record looks like overhead until its end arrives.
+"""
 _HANDSHAKE_TURNS = 4
 """The turns that a new TLS connection needs: one to open the transport, two for the handshake, and one to read."""
 _CROWD = 32
@@ -61,6 +63,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._context = tls
         self._tls: ssl.SSLObject | None = None
         self._is_negotiating = tls is not None
+        self._is_tls_1_2 = False
+        """Set after the handshake. `SSLObject.version` cannot serve, because it is None during a renegotiation."""
         self._raw: asyncio.Transport | None = None
         self._protocol: asyncio.Protocol | None = None
         self._slice = bytearray()
@@ -111,6 +115,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     def stop_metering(self) -> None:
         """Process further input without waiting for turns. Call this once the protocol applies its own rate limit."""
         self._is_metered = False
+
+    def _resume_metering(self) -> None:
+        self._is_metered, self._slice = True, bytearray(SLICE_BYTES)
+        log.warning("connection slowed down, because its TLS records carry little data", peer=self.share.peer.name)
 
     @property
     def is_open(self) -> bool:
@@ -242,7 +250,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         if not self._is_metered:
             self._process_slice()
             if self._overhead_bytes > _MAX_OVERHEAD_BYTES:
-                self._is_metered, self._slice = True, bytearray(SLICE_BYTES)
+                self._resume_metering()
             elif len(self._slice) == nbytes == SLICE_BYTES:
                 self._slice = bytearray(_UNMETERED_SLICE_BYTES)
         elif not self.share.run_in_turn(self._process_slice) and self._raw is not None:
@@ -272,8 +280,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         try:
             if self._is_negotiating:
                 tls.do_handshake()
-                self._is_negotiating = False
-                self._flush()
+                self._is_negotiating, self._is_tls_1_2 = False, tls.version() == "TLSv1.2"
+                self._flush()  # otherwise the handshake's last output would be taken for an alert below
             # Read only while data is pending. Reading until SSLWantReadError would cost an exception every time.
             while self._incoming.pending or tls.pending():
                 if not (record := tls.read(_RECORD_BYTES)):
@@ -289,8 +297,9 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         plain = b"".join(records)
         overhead_bytes = len(data) - _ENCRYPTED_PER_DECRYPTED_BYTE * len(plain)
         self._overhead_bytes = max(0, self._overhead_bytes + overhead_bytes)
-        # An open connection of TLS 1.2 answers no other input by itself. During the handshake, it has no version yet.
-        is_renegotiating = self._outgoing.pending > 0 and not has_ended and tls.version() == "TLSv1.2"
+        # After the handshake, TLS 1.2 writes in reply to input only to refuse a renegotiation. It sends an alert for
+        # each request, and those would pile up if the peer did not read them. So the first one ends the connection.
+        is_renegotiating = self._is_tls_1_2 and self._outgoing.pending > 0 and not has_ended
         self._flush()
         if plain:
             receive(plain)

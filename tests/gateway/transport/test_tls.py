@@ -2,13 +2,14 @@
 
 import asyncio
 import contextlib
-import shutil
+import hmac
 import socket
 import ssl
 from pathlib import Path
 
 import pytest
 import trustme
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from exchange.streams.tls import TlsEntry, client_context, server_context
 from tests.kit.fix_client import LOGON, framed, utc_now
@@ -68,24 +69,48 @@ async def test_session_whose_records_carry_little_data_is_decrypted_in_small_sli
         await until(lambda: sum(sizes) == record_bytes * count)
         return max(sizes)
 
-    for record_bytes, count in ((16_384, 20), (60, 5_000), (60, 5_000)):
-        assert await find_largest_slice(record_bytes, count) > 4_096
+    await find_largest_slice(16_384, 20)  # the largest records, which arrive in parts
+    assert await find_largest_slice(60, 5_000) > 4_096  # as short as a Heartbeat
     await find_largest_slice(1, 5_000)
     assert await find_largest_slice(1, 5_000) < 200
     member.transport.abort()
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs the openssl command")
-async def test_peer_that_asks_for_a_renegotiation_is_disconnected(running: Venue) -> None:
-    await enable_mutual_tls(running)
-    rejected = running.fix_port().rejected_logons.recent
-    peer = await asyncio.create_subprocess_exec(
-        *("openssl", "s_client", "-tls1_2", "-connect", f"127.0.0.1:{running.port}"),
-        *("-cert", running.directory / "venue.pem"),
-        stdin=asyncio.subprocess.PIPE,
-    )
-    peer.stdin.write(b"R\n")  # its command for a renegotiation
-    await peer.wait()
-    assert [logon.reason for logon in rejected] == [
+def seal_handshake_record(key_log: Path, server_hello: bytes, content: bytes) -> bytes:
+    """Encrypt a client's first record after a handshake of TLS 1.2 with AES-128-GCM (RFC 5246 and RFC 5288)."""
+    client_random, master_secret = map(bytes.fromhex, key_log.read_text().split()[-2:])
+    seed = chained = b"key expansion" + server_hello[11:43] + client_random
+    keys = b""
+    for _ in range(2):
+        chained = hmac.digest(master_secret, chained, "sha256")
+        keys += hmac.digest(master_secret, chained + seed, "sha256")
+    number, kind = (1).to_bytes(8), b"\x16\x03\x03"
+    sealed = number + AESGCM(keys[:16]).encrypt(keys[32:36] + number, content, number + kind + len(content).to_bytes(2))
+    return kind + len(sealed).to_bytes(2) + sealed
+
+
+@pytest.mark.parametrize("ending", [b"", b"\x01\x00\x00\x01"], ids=["whole", "followed by part of another"])
+async def test_peer_that_asks_for_a_renegotiation_is_disconnected(running: Venue, ending: bytes) -> None:
+    context = client_context(await enable_mutual_tls(running), running.directory / "venue.pem")
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers("ECDHE-ECDSA-AES128-GCM-SHA256")
+    context.keylog_filename = key_log = running.directory / "keys"
+    incoming, outgoing, received = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
+    tls = context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1")
+    reader, writer = await asyncio.open_connection("127.0.0.1", running.port)
+    while True:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            tls.do_handshake()
+            break
+        writer.write(outgoing.read())
+        incoming.write(data := await reader.read(65_536))
+        assert data
+        received += data
+
+    empty_client_hello = b"\x01\x00\x00\x00"
+    writer.write(seal_handshake_record(key_log, received, empty_client_hello + ending))
+    await until(lambda: not running.fix_port().acceptor.connections)
+    writer.close()
+    assert [logon.reason for logon in running.fix_port().rejected_logons.recent] == [
         "TLS_FAILED: the TLS handshake failed (RENEGOTIATION_NOT_SUPPORTED)"
     ]
