@@ -68,17 +68,10 @@ def _summarize_rates(latency: Part) -> Table:
     return Table(f"Layout `standard`, {latency.tables[0].title}", columns, rows)
 
 
-def _summarize_layouts(latency: Part, sessions: Part) -> Table:
-    few, many = read_rows(*latency.tables), read_rows(*sessions.tables)
-    many_sessions = sessions.tables[0].title.partition(" with ")[0]
-    chosen = {
-        f"{_LONE}, p50, ms": few[f"{_LONE}, p50, ms"],
-        "2,000 orders/s, p50, ms": few["2,000 orders/s, p50, ms"],
-        f"The same with {many_sessions}": many["2,000 orders/s, p50, ms"],
-        _SATURATED: few[_SATURATED],
-        "Memory after the run, MiB": few["Memory after the run, MiB"],
-    }
-    rows = [[label, *(row[layout] for layout in _LAYOUTS)] for label, row in chosen.items()]
+def _summarize_layouts(latency: Part) -> Table:
+    cells = read_rows(*latency.tables)
+    labels = (f"{_LONE}, p50, ms", "2,000 orders/s, p50, ms", _SATURATED, "Memory after the run, MiB")
+    rows = [[label, *(cells[label][layout] for layout in _LAYOUTS)] for label in labels]
     return Table(latency.tables[0].title, ["Measure", *(f"`{layout}`" for layout in _LAYOUTS)], rows)
 
 
@@ -161,7 +154,7 @@ def _summarize_nodes(scale: Part) -> Table:
 SUMMARIES = {
     "summary": Summary(_summarize_readme, ("booking", "latency", "market_data")),
     "rates": Summary(_summarize_rates, ("latency",)),
-    "layouts": Summary(_summarize_layouts, ("latency", "sessions")),
+    "layouts": Summary(_summarize_layouts, ("latency",)),
     "booked_orders": Summary(_summarize_booking, ("booking",)),
     "more_cores": Summary(_summarize_cores, ("cores",)),
     "resources": Summary(_summarize_resources, ("recovery", "latency", "contracts")),

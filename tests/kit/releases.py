@@ -1,10 +1,8 @@
-"""Takes earlier releases from the git history."""
+"""Takes earlier releases from the git history. The benchmarks import this module, and do not install pytest."""
 
 import compileall
 import subprocess
 from pathlib import Path
-
-import pytest
 
 from tests.tidy.sources import ROOT
 
@@ -17,11 +15,11 @@ RELEASE_1_5_0 = "ac1f1be95fcb1048142e52e31720df915c6182d3"
 
 
 def extract_release(commit: str, directory: Path) -> None:
-    """Write a release's sources and configs to a directory."""
+    """Write a release's sources and configs to a directory. Raise LookupError if git lacks the commit."""
     command = ["git", "-C", str(ROOT), "archive", commit, "config", "exchange", "gateway", "ordinal"]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
         remedy = "run the test in a clone with the whole history (git fetch --unshallow)"
-        pytest.fail(f"git lacks the release with commit {commit}; {remedy}: {archive.stderr.decode()}")
+        raise LookupError(f"git lacks the release with commit {commit}; {remedy}: {archive.stderr.decode()}")
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     compileall.compile_dir(directory, quiet=1)  # once instead of in every process
