@@ -125,6 +125,9 @@ class Engine(Protocol):
         `memory` is the in-memory server of this process's own sequencer, if it has one.
         """
 
+    def load_history_code(self) -> None:
+        """Import the modules that `open_history` would otherwise import on its first call."""
+
     def open_history(self) -> History:
         """Open the history of a running or stopped venue. Raises LogNotFoundError, another LogError, or OSError."""
 
@@ -153,6 +156,9 @@ class _LocalEngine:
         }
         return {home.name: by_sequencer[home.sequencer] for home in config.partitions}
 
+    def load_history_code(self) -> None:
+        pass
+
     def open_history(self) -> History:
         return open_local_history(Path(self._config.data_dir))
 
@@ -175,6 +181,9 @@ class _JetStreamEngine:
         config = self._config
         client = JetStreamClient(self._address, config.name, config.access, config.limits.select(StreamLimits))
         return {home.name: client for home in config.partitions}
+
+    def load_history_code(self) -> None:
+        import exchange.streams.jetstream.history  # noqa: F401
 
     def open_history(self) -> History:
         from exchange.streams.jetstream.history import JetStreamHistory

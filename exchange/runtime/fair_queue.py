@@ -40,6 +40,10 @@ class FairQueue:
         running = 1 if holder in self._running else 0
         return running + len(self._waiting.get(holder, ()))
 
+    def count_waiting_holders(self) -> int:
+        """Return the number of holders with a request that waits for a turn."""
+        return len(self._waiting)
+
     @asynccontextmanager
     async def take_turn(self, holder: str) -> AsyncIterator[None]:
         """Wait for a turn, and keep it until the `async with` block ends.

@@ -39,7 +39,10 @@ It exceeds one record, because an incomplete record looks like overhead until it
 _HANDSHAKE_TURNS = 4
 """The turns that a new TLS connection needs: one to open the transport, two for the handshake, and one to read."""
 _CROWD = 32
-"""A peer counts as flooding if more than this many of its connections wait for a turn."""
+"""A connection is in a crowd if more than this many connections of its peer wait for a turn.
+
+An anonymous connection is also in one if more than this many addresses wait at its port.
+"""
 _PEEK_AGAIN_S = 0.02
 
 log = logger()
@@ -90,7 +93,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         raise NotImplementedError
 
     def on_crowded(self, waiting: bytes) -> bool:
-        """Inspect the input of a connection that waits for a turn behind many others of the same peer.
+        """Inspect the input of a connection that waits for a turn behind many others.
 
         `waiting` is that input. A subclass may move `share` to another peer, so that an important request skips the
         queue. Return True if more input is needed to decide. This method is not called for TLS connections.
@@ -127,7 +130,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     @property
     def _is_in_crowd(self) -> bool:
-        return len(self.share.peer.waiting) > _CROWD
+        peer, lane = self.share.peer, self.share.peer.lane
+        return len(peer.waiting) > _CROWD or (lane.port is not None and len(lane.waiting) > _CROWD)
 
     def _peek(self, may_wait: bool) -> None:
         if self._is_opening or self._is_closing or not self._is_in_crowd:

@@ -14,6 +14,9 @@ A handler cannot bypass this by forgetting to ask for a turn. Its coroutines run
 *step*: the code between two suspensions. A turn gives the connection a small *credit* of CPU time for such steps. Once
 the credit is used up, the next step of any of the connection's tasks waits for another turn.
 
+Garbage collection is postponed while work is charged. A collection cleans up after all peers. If one peer paid for it,
+that peer would wait until every other busy peer had used as much time, which takes seconds among a hundred.
+
 This module decides only who uses the loop next. `FairQueue` has a different job. It shares out a resource, such as a
 lock, that a request holds even while it is suspended.
 """
@@ -28,6 +31,7 @@ from functools import partial
 from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from exchange.runtime.garbage_collection import PostponedCollection
 from exchange.runtime.times import SECOND_NS, MonotonicNs
 from exchange.telemetry.log import logger
 from gateway.transport.allowance import Allowance
@@ -428,15 +432,16 @@ class Share(_Entrant):
         turns = self._turns
         if turns.is_measuring:
             return work(*arguments)
-        turns.is_measuring, cpu_began_ns, began = True, time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
-        try:
-            return work(*arguments)
-        finally:
-            turns.is_measuring = False
-            del arguments  # avoids a reference cycle: an exception in `arguments` refers back to this frame
-            cpu_ns = time.thread_time_ns() - cpu_began_ns
-            self._credit_ns -= cpu_ns
-            self._charge(cpu_ns, began)
+        with PostponedCollection():
+            turns.is_measuring, cpu_began_ns, began = True, time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
+            try:
+                return work(*arguments)
+            finally:
+                turns.is_measuring = False
+                del arguments  # avoids a reference cycle: an exception in `arguments` refers back to this frame
+                cpu_ns = time.thread_time_ns() - cpu_began_ns
+                self._credit_ns -= cpu_ns
+                self._charge(cpu_ns, began)
 
     def close(self) -> None:
         """Drop the waiting work, and wake the waiting tasks."""
@@ -469,16 +474,17 @@ class Share(_Entrant):
 
     def _run(self, work: Callable[[], object]) -> None:
         self._has_turn, self._credit_ns = True, _CREDIT_NS
-        cpu_began_ns, began = time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
-        was_measuring, self._turns.is_measuring = self._turns.is_measuring, True
-        try:
-            work()
-        finally:
-            self._turns.is_measuring = was_measuring
-        cpu_ns = time.thread_time_ns() - cpu_began_ns + _OVERHEAD_NS
-        self._turns.extend_turn(cpu_ns)
-        if not was_measuring:
-            self._charge(cpu_ns, MonotonicNs(began - _OVERHEAD_NS))
+        with PostponedCollection():
+            cpu_began_ns, began = time.thread_time_ns(), MonotonicNs(time.monotonic_ns())
+            was_measuring, self._turns.is_measuring = self._turns.is_measuring, True
+            try:
+                work()
+            finally:
+                self._turns.is_measuring = was_measuring
+            cpu_ns = time.thread_time_ns() - cpu_began_ns + _OVERHEAD_NS
+            self._turns.extend_turn(cpu_ns)
+            if not was_measuring:
+                self._charge(cpu_ns, MonotonicNs(began - _OVERHEAD_NS))
         if self.setup_turns:
             self.setup_turns -= 1
 

@@ -12,6 +12,7 @@ from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler
 
 from exchange.records.trading.entities import Token
+from exchange.runtime.garbage_collection import drop_traceback
 from exchange.runtime.operating_system import find_peer_uid, name_unix_user
 from exchange.runtime.tasks import limit_time
 from exchange.telemetry.log import logger
@@ -84,13 +85,17 @@ def create_application(
             note_secret(request, secret)
         try:
             return await handler(request)
-        except web.HTTPNotFound:
+        except web.HTTPNotFound as error:
+            drop_traceback(error)
             response = fail(ApiError("not_found", not_found))
         except web.HTTPMethodNotAllowed as error:
+            drop_traceback(error)
             response = fail(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
             response.headers["Allow"] = error.headers["Allow"]
-        except web.HTTPException:
-            raise
+        except web.HTTPException as error:
+            # This is a redirect, or a rejected WebSocket handshake. If it reached aiohttp, a reference cycle would keep
+            # the request in memory.
+            response = web.Response(status=error.status, headers=error.headers, text=error.text)
         except Exception as error:
             response = fail(to_api_error(error, request.path))
         return await send_response(request, response, timeout_ms)
@@ -182,6 +187,7 @@ async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> by
     except TimeoutError as error:
         raise ApiError("request_timeout", f"the body has stalled for {timeout_s:g} s; send it again") from error
     except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+        drop_traceback(error)
         raise ApiError("malformed_http", "the request body is incomplete or wrongly framed") from error
     return bytes(body)
 
@@ -234,7 +240,8 @@ async def send_response(
             for chunk in chunks:
                 await response.write(chunk)
             await response.write_eof()
-    except OSError:  # includes TimeoutError
+    except OSError as error:  # includes TimeoutError
+        drop_traceback(error)
         if request.transport is not None:
             request.transport.abort()
     return response

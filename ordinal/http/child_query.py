@@ -12,6 +12,9 @@ supervision, because it holds nothing that a new child could not read again. A c
 - it has been idle for a while, or
 - its runner is closed.
 
+A background child has a low CPU priority, but it starts and loads its code at the normal one. On a busy machine, the
+start alone could otherwise outlast the query's timeout. The child would then be killed, so no retry could succeed.
+
 Each kind of caller has its own `QueryRunner`. For example, an operator's command never waits behind a member's
 statement.
 """
@@ -28,14 +31,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from exchange.hosting.engine import select_engine
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
 from exchange.runtime.fair_queue import FairQueue
 from exchange.runtime.operating_system import read_resident_bytes
 from exchange.runtime.tasks import spawn
-from exchange.runtime.times import MonotonicSeconds
+from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 from exchange.streams.api import LogError
 from exchange.telemetry.log import logger, set_up_logging
+from gateway.transport.allowance import Allowance
 from ordinal.api.errors import ApiError
 
 log = logger()
@@ -47,6 +52,11 @@ A token holder uses only one child at a time, so a single holder cannot make the
 """
 QUERIES_PER_HOLDER = 8
 """The most queries that one token holder may have running or waiting. A further query is rejected."""
+WAITING_HOLDERS = 512
+"""The most holders that may wait for one runner. While that many wait, every query is rejected.
+
+Nothing else bounds them: each address of the public is a holder, and its queries still wait after it has disconnected.
+"""
 QUERY_IDLE_S = 120
 """The seconds after which an idle child is killed."""
 QUERY_KEPT_BYTES = 256 * 1024 * 1024
@@ -59,6 +69,12 @@ _BACKGROUND_NICENESS = 10
 
 At the maximum niceness of 19, queries would time out on a busy machine.
 """
+_START_PERIOD_NS = 20 * SECOND_NS
+"""The period in which a background runner may start one child per slot at normal priority.
+
+Further starts have a low priority. Otherwise anyone could keep a core busy with starts, by sending queries that time
+out. The period is shorter than any query's timeout, so a hung child is replaced at normal priority.
+"""
 
 
 class QueryRunner:
@@ -67,7 +83,8 @@ class QueryRunner:
     `remedy` is the advice in the error message of a query that exceeds `timeout_s`.
 
     With `is_background`, the children have a low CPU priority. Set it if anyone but the venue's staff can send queries
-    (decision 255).
+    (decision 255). A child imports the module of a query's function before it lowers its priority. If that function
+    imports more when it runs, pass `load_code`: a module-level function that makes those imports.
     """
 
     def __init__(
@@ -79,13 +96,16 @@ class QueryRunner:
         is_background: bool,
         slots: int = QUERY_SLOTS,
         per_holder: int = QUERIES_PER_HOLDER,
+        load_code: Callable[[], object] | None = None,
     ) -> None:
         self._config_path = config_path
         self._timeout_s = timeout_s
         self._remedy = remedy
         self._is_background = is_background
         self._per_holder = per_holder
+        self._load_code = load_code
         self._queue = FairQueue(slots)
+        self._normal_starts = Allowance(slots, _START_PERIOD_NS, burst_ns=_START_PERIOD_NS * (slots - 1) // slots)
         self._idle: dict[Process, asyncio.Task[None]] = {}
         """The idle children, least recently used first. Each has a task that kills it after QUERY_IDLE_S."""
 
@@ -104,10 +124,12 @@ class QueryRunner:
         if self._queue.count(holder) >= self._per_holder:
             problem = f"{holder} has {self._per_holder} unfinished queries of the log"
             raise ApiError("overloaded", f"{problem}; retry when one has been answered")
+        if self._queue.count_waiting_holders() >= WAITING_HOLDERS:
+            raise ApiError("overloaded", f"{WAITING_HOLDERS} clients are waiting for queries of the log; retry later")
         used_s = 0 if since is None else time.monotonic() - since
         try:
             async with asyncio.timeout(self._timeout_s - used_s), self._queue.take_turn(holder):
-                reply = await self._ask_child(pickle.dumps((answer, query)))
+                reply = await self._ask_child(pickle.dumps((self._load_code, answer, query)))
         except TimeoutError as error:
             raise ApiError("query_timeout", f"the query took over {self._timeout_s:g} s; {self._remedy}") from error
         except (EOFError, OSError) as error:
@@ -149,13 +171,20 @@ class QueryRunner:
             ending.cancel()
             if child.returncode is None:
                 return child
-        command = (sys.executable, "-P", "-m", __name__, str(self._config_path))
+        return await self._start_child()
+
+    async def _start_child(self) -> Process:
+        niceness = _BACKGROUND_NICENESS if self._is_background else 0
+        command = (sys.executable, "-P", "-m", __name__, str(self._config_path), str(niceness))
         environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
         child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, env=environment)
-        if self._is_background:
+        now = MonotonicNs(time.monotonic_ns())
+        is_restarted_too_often = self._normal_starts.wait_ns(now) > 0
+        if is_restarted_too_often:
             with suppress(ProcessLookupError):
-                niceness = max(_BACKGROUND_NICENESS, os.getpriority(os.PRIO_PROCESS, 0))
-                os.setpriority(os.PRIO_PROCESS, child.pid, niceness)
+                _lower_priority(child.pid, niceness)
+        else:
+            self._normal_starts.charge(1, now)
         return child
 
     async def _end_when_idle(self, child: Process) -> None:
@@ -164,6 +193,11 @@ class QueryRunner:
         finally:  # also runs if this task is cancelled because the event loop is closing
             if self._idle.pop(child, None):
                 await _kill(child)
+
+
+def _lower_priority(pid: int, niceness: int) -> None:
+    """Set a process's niceness. It never goes below our own niceness, because only root may do that."""
+    os.setpriority(os.PRIO_PROCESS, pid, max(niceness, os.getpriority(os.PRIO_PROCESS, 0)))
 
 
 async def _kill(child: Process) -> None:
@@ -190,11 +224,17 @@ def _answer_queries() -> None:
     exit_with_supervisor()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the parent too, which then kills this child
     set_up_logging("log-query", "error")
-    config = load_process_config(Path(sys.argv[1]))
+    config_path, niceness = sys.argv[1:]
+    config = load_process_config(Path(config_path))
+    select_engine(config).load_history_code()
     replies, sys.stdout = sys.stdout.buffer, sys.stderr  # a `print` in a custom decoder must not become a reply
     with suppress(EOFError):
         while True:
-            reply = _compute_reply(config, *pickle.load(sys.stdin.buffer))
+            load_code, answer, query = pickle.load(sys.stdin.buffer)  # imports the module of `answer`
+            if load_code is not None:
+                load_code()
+            _lower_priority(os.getpid(), int(niceness))
+            reply = _compute_reply(config, answer, query)
             replies.writelines((_REPLY_HEADER.pack(len(reply), read_resident_bytes()), reply))
             replies.flush()
 

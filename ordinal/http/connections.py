@@ -15,14 +15,17 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from aiohttp import web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp.http import HttpProcessingError
 from aiohttp.log import ws_logger
+from aiohttp.web_protocol import _ErrInfo
 
 from exchange.records.trading.entities import Token
+from exchange.runtime.garbage_collection import drop_traceback
 from exchange.runtime.operating_system import limit_unsent_bytes
 from exchange.runtime.times import MonotonicSeconds
 from gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
-from gateway.transport.metered_socket import MeteredSocket
+from gateway.transport.metered_socket import SLICE_BYTES, MeteredSocket
 from gateway.transport.turns import Lane, Peer, Share, get_turns
 from ordinal.api.errors import ApiError
 from ordinal.http.disconnects import Disconnect, Disconnects
@@ -32,6 +35,13 @@ from ordinal.http.tokens import Tokens, hash_token, name_holder
 from ordinal.http.wrong_tokens import is_guessable
 
 _HEADER_COUNT = 32
+_ALL_HEADERS_BYTES = 32 * 1024
+"""The most input that may arrive without completing a request's headers or adding to its body.
+
+aiohttp limits each header but not their sum, so one request could take more than a megabyte of memory.
+"""
+_QUEUED_REQUESTS = 2
+"""The number of waiting pipelined requests at which a connection is no longer read. aiohttp's default is 32."""
 _READ_BYTES = 64 * 1024
 _ERROR_HEADERS = {401: {"WWW-Authenticate": "Bearer"}, 429: {"Retry-After": "1"}, 503: {"Retry-After": "1"}}
 _BEARER = re.compile(rb"\r\nauthorization: *bearer +([!-~]+)", re.IGNORECASE)
@@ -89,7 +99,8 @@ class HttpConnection(MeteredSocket):
         """The peer for the client's address. It is charged for the connection until a request has a valid token."""
         self.arrived_s = table.noticed_s
         """The earliest time at which the next request can have arrived, even if the server is late in reading it."""
-        self._has_read = False
+        self._has_old_input = True
+        """Whether the socket's next input may have waited there, since the accept or while reading was paused."""
         self._server = server
         super().__init__(accepted, self.origin, tls)
 
@@ -98,12 +109,18 @@ class HttpConnection(MeteredSocket):
         return _HttpProtocol(self._server, self)
 
     def buffer_updated(self, nbytes: int) -> None:
-        # Advance `arrived_s` for new input, with two exceptions. The first input may have waited since the connection
-        # was accepted. And if pipelined requests are still queued, new input must not make them look younger.
-        if self._has_read and isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
+        # Advance `arrived_s` only for input that has just arrived. Even then, keep it if pipelined requests are still
+        # queued, because the new input must not make them look younger.
+        if self._has_old_input:
+            self._has_old_input = nbytes == SLICE_BYTES and self.has_waiting_input()
+        elif isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
             self.arrived_s = self.table.noticed_s
-        self._has_read = True
         super().buffer_updated(nbytes)
+
+    def resume_reading(self) -> None:
+        if self._is_paused and self.has_waiting_input():
+            self._has_old_input = True
+        super().resume_reading()
 
     def is_output_blocked(self) -> bool:
         """Return whether output waits because the client does not read it, and not because the server is busy."""
@@ -114,7 +131,7 @@ class HttpConnection(MeteredSocket):
         return not poll.poll(0)
 
     def on_crowded(self, waiting: bytes) -> bool:
-        """Let an important request overtake a flood from the same address, by charging it to another peer.
+        """Let an important request overtake a flood, by charging it to another peer.
 
         A request is important if it is a health check, has a valid token, or is invited (see `IsInvited`). `waiting` is
         its unparsed input. Return True if more input is needed to decide.
@@ -185,12 +202,56 @@ class _HttpProtocol(web.RequestHandler):
             auto_decompress=False,
         )
         self.connection = connection
+        self._max_msg_queue_size, self._msg_queue_resume_size = _QUEUED_REQUESTS, _QUEUED_REQUESTS - 1
         self._graces = 0
+        self._bytes_without_progress = 0
+        """The input since the parser last produced a request or a part of a body."""
+        self._answered_body: StreamReader = EMPTY_PAYLOAD
+        """The body of the latest answered request. If it is incomplete, aiohttp reads and discards its rest."""
 
     @property
     def has_queued_requests(self) -> bool:
         """Whether pipelined requests wait for an earlier one."""
         return bool(self._messages)
+
+    def data_received(self, data: bytes) -> None:
+        """Parse input, and reject a request whose headers or trailers are too large together."""
+        if self._bytes_without_progress > _ALL_HEADERS_BYTES:  # already rejected
+            return
+        body = self._find_latest_body()
+        requests, body_bytes = self._request_count, body.total_bytes
+        super().data_received(data)
+        is_websocket = self._upgraded or self._payload_parser is not None
+        if self._request_count > requests or body.total_bytes > body_bytes or is_websocket:
+            self._bytes_without_progress = 0
+        else:
+            self._bytes_without_progress += len(data)
+            if self._bytes_without_progress > _ALL_HEADERS_BYTES:
+                self._reject_input(body)
+
+    def _find_latest_body(self) -> StreamReader:
+        """Return the body of the latest parsed request, which may be waiting, running or answered."""
+        if self._messages:
+            return self._messages[-1][1]
+        return self._answered_body if self._current_request is None else self._current_request.content
+
+    def _reject_input(self, body: StreamReader) -> None:
+        """Fail an incomplete body, and have `handle_error` answer after the earlier requests."""
+        if not body.is_eof():
+            body.set_exception(HttpProcessingError())
+        self._messages.append((_ErrInfo(status=400, exc=HttpProcessingError(), message=""), EMPTY_PAYLOAD))
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        """Stop waiting for the rest of an answered request's body.
+
+        Otherwise aiohttp would keep the request until the timeout, and no limit on connections would count it.
+        """
+        if not self._answered_body.is_eof():
+            self._answered_body.feed_eof()
+        self._answered_body = EMPTY_PAYLOAD  # the body refers back to this protocol
+        super().connection_lost(exc)
 
     def _process_keepalive(self) -> None:
         """Close an idle connection, but not one whose request has arrived and waits for a busy server."""
@@ -220,6 +281,8 @@ class _HttpProtocol(web.RequestHandler):
         """Write the response that a handler has returned, and charge the CPU time to the connection."""
         self._graces = 0
         connection = self.connection
+        if connection.is_open:
+            self._answered_body = request.content
         result = await connection.share.meter(super().finish_response(request, resp, start_time))
         # Attribute the connection to the proxy again. Otherwise this client would be charged for reading the next
         # client's request.
@@ -234,7 +297,8 @@ class _HttpProtocol(web.RequestHandler):
 
         The application's middleware handles all other errors.
         """
-        allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers of {self.max_field_size} bytes"
+        sizes = f"{self.max_field_size} bytes each and {_ALL_HEADERS_BYTES} bytes together"
+        allowed = f"HTTP/1.1 with at most {_HEADER_COUNT} headers, of {sizes}"
         response = error_response(ApiError("malformed_http", f"the request cannot be parsed; allowed: {allowed}"))
         response.force_close()
         return response
@@ -266,6 +330,14 @@ class MeteredWebSocket(web.WebSocketResponse):
         await self._share.wait_for_turn()
         self.is_delaying = False
         return message
+
+    async def write_eof(self) -> None:  # type: ignore[override]
+        """Close the WebSocket, and free its request. aiohttp calls this once the handler has returned."""
+        await super().write_eof()
+        # aiohttp keeps the error that ended the WebSocket, whose traceback refers to the request.
+        self._exception = None
+        if self._reader is not None:
+            drop_traceback(self._reader.exception())
 
 
 class ConnectionTable:

@@ -15,6 +15,7 @@ from typing import Any
 
 from aiohttp import web
 
+from exchange.runtime.garbage_collection import PostponedCollection
 from exchange.runtime.operating_system import set_send_timeout, unix_address
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import log_failure, spawn
@@ -174,13 +175,14 @@ class HttpListener:
 
         This does not wait for a turn. All addresses share the listen backlog, so a wait would delay them all.
         """
-        cpu_began_ns = time.thread_time_ns()
         address = peer[0] if isinstance(peer, tuple) else ""  # the clients of a Unix socket have no address
         assert self._runner.server is not None
-        connection = HttpConnection(self._runner.server, accepted, address, self._tls, self._table)
-        self._table.admit(connection)
-        connection.open()
-        cpu_ns = time.thread_time_ns() - cpu_began_ns
+        with PostponedCollection():
+            cpu_began_ns = time.thread_time_ns()
+            connection = HttpConnection(self._runner.server, accepted, address, self._tls, self._table)
+            self._table.admit(connection)
+            connection.open()
+            cpu_ns = time.thread_time_ns() - cpu_began_ns
         get_turns().charge(connection.origin, cpu_ns, cpu_ns, MonotonicNs(time.monotonic_ns()), is_start=False)
 
 

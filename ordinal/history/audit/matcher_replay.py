@@ -1,8 +1,6 @@
 """Rebuilds a matcher or another decoder from the nearest checkpoint, as at start-up. Its output is discarded."""
 
-import gc
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
 from exchange.decoding.checkpoints.restore import restore_nearest
 from exchange.decoding.decisions import logged_decisions
@@ -10,6 +8,7 @@ from exchange.decoding.decoder import Decoder
 from exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
 from exchange.matching.matcher import Matcher
 from exchange.records.positions import End, Position
+from exchange.runtime.garbage_collection import PostponedCollection
 from exchange.streams.api import History
 from ordinal.errors import CheckFailedError
 from ordinal.history.audit.workers import Progress
@@ -33,7 +32,7 @@ def replay_decoder[DecoderT: Decoder](
     restored, cut = restore_nearest(log, make, partition, end)
     decoder = under_quarantine(restored, logged_decisions(log, restored.kind, partition).quarantined)
     runs = log.runs(partition, Position(cut.end), end, restored.reads)
-    with _gc_disabled():
+    with PostponedCollection():  # a book leaves no cyclic garbage, and collections slow down as it grows
         for count, run in enumerate(runs):
             if count % _REPORT_EVERY == 0:
                 progress(partition, run.position, end)
@@ -46,13 +45,3 @@ def replay_decoder[DecoderT: Decoder](
                 raise CheckFailedError(reason) from crash
     progress(partition, end, end)
     return restored
-
-
-@contextmanager
-def _gc_disabled() -> Iterator[None]:
-    """Disable the cycle collector: a book leaves no cyclic garbage, and collections slow down as it grows."""
-    gc.disable()
-    try:
-        yield
-    finally:
-        gc.enable()

@@ -19,6 +19,7 @@ from ordinal.http.limits import HttpLimits, RequestLimits
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.console.query_child import import_run_query
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
@@ -43,7 +44,9 @@ class MemberApi:
         self._members = members
         self._valuer = valuer
         slots = monitor.config.limits.select(HttpLimits).console_queries
-        self._replay = QueryRunner(monitor.config.path, MEMBER_QUERY_TIMEOUT_S, is_background=True, slots=slots)
+        self._replay = QueryRunner(
+            monitor.config.path, MEMBER_QUERY_TIMEOUT_S, is_background=True, slots=slots, load_code=import_run_query
+        )
         self._statements = StatementReader(
             valuer.ledger,
             self._replay,

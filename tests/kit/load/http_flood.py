@@ -21,7 +21,7 @@ CONNECTIONS = 100
 LONGEST_S = 120
 _BATCH_BYTES = 32 * 1024
 _RAMP_S = 0.5
-_UPGRADE = (
+UPGRADE = (
     "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
     "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
 )
@@ -49,7 +49,7 @@ class Form(NamedTuple):
     write_bytes: int = _BATCH_BYTES
 
 
-_STREAM, _MEMBER_STREAM = (request(f"/api/v1/{path}", _UPGRADE) for path in ("stream", "member/stream"))
+_STREAM, _MEMBER_STREAM = (request(f"/api/v1/{path}", UPGRADE) for path in ("stream", "member/stream"))
 _SUBSCRIBE = b'{"type":"subscribe","symbol":"ALFA","depth":0}', b'{"type":"unsubscribe","symbol":"ALFA"}'
 FORMS = {
     "One-byte chunks": Form(request("/api/v1/orders", _CHUNKED, "POST"), b"1\r\nx\r\n"),

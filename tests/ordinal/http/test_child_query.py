@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from exchange.hosting.process_config import LimitTable, ProcessConfig
+from exchange.runtime.times import SECOND_NS
 from exchange.streams.api import LogError
 from ordinal.api.errors import ApiError
 from ordinal.http import child_query
@@ -18,6 +19,9 @@ from tests.kit.waiting import DEADLINE_S, until
 from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
+
+NICENESS_AT_IMPORT = os.nice(0)
+niceness_at_loads: list[int] = []
 
 
 def answer(_config: ProcessConfig, query: str) -> int:
@@ -35,6 +39,15 @@ def answer(_config: ProcessConfig, query: str) -> int:
     if query == "hang":
         signal.pause()
     return os.nice(0) if query == "niceness" else os.getpid()
+
+
+def load_code() -> None:
+    niceness_at_loads.append(os.nice(0))
+
+
+def list_nicenesses(_config: ProcessConfig, _query: None) -> list[int]:
+    """Run in the child, and return its niceness at the import of this module, in `load_code`, and now."""
+    return [NICENESS_AT_IMPORT, niceness_at_loads[0], os.nice(0)]
 
 
 def is_running(pid: int) -> bool:
@@ -75,6 +88,18 @@ async def test_only_background_queries_have_a_low_priority(config: Path, runner:
     assert await QueryRunner(config, 600, is_background=True).run("ana", answer, "niceness") == max(10, os.nice(0))
 
 
+async def test_background_child_loads_its_code_at_normal_priority_unless_it_is_restarted_too_often(
+    config: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(child_query, "_START_PERIOD_NS", 3_600 * SECOND_NS)
+    runner = QueryRunner(config, 600, is_background=True, slots=1, load_code=load_code)
+    normal, low = os.nice(0), max(10, os.nice(0))
+    assert await runner.run("ana", list_nicenesses, None) == [normal, normal, low]
+    with pytest.raises(ApiError, match="not_ready"):
+        await runner.run("ana", answer, "die")
+    assert await runner.run("ana", list_nicenesses, None) == [low, low, low]
+
+
 async def test_one_child_answers_in_turn_and_outlives_errors(runner: QueryRunner) -> None:
     pid = await runner.run("ana", answer, "")
     for query, code in (("refuse", "not_found: no order"), ("be offline", "not_ready"), ("fail", "internal_error")):
@@ -105,6 +130,17 @@ async def test_time_limit_includes_the_wait_for_a_turn(runner: QueryRunner) -> N
     hanging.cancel()
     await asyncio.wait([hanging], timeout=DEADLINE_S)
     assert not is_running(pid)
+
+
+async def test_waiting_holders_are_limited(runner: QueryRunner) -> None:
+    queries = [asyncio.create_task(runner.run(f"address {n}", answer, "hang")) for n in range(513)]
+    await asyncio.sleep(0)
+    with pytest.raises(ApiError, match="overloaded: 512 clients are waiting for queries of the log; retry later"):
+        await asyncio.wait_for(runner.run("ana", answer, ""), DEADLINE_S)
+    assert not any(query.done() for query in queries)
+    for query in queries:
+        query.cancel()
+    await asyncio.wait(queries, timeout=DEADLINE_S)
 
 
 @pytest.mark.parametrize("limit", ["QUERY_IDLE_S", "QUERY_KEPT_BYTES"])

@@ -1,12 +1,13 @@
 """A request overtakes the work that a flood has sent before it, whatever form that has, even from the same address."""
 
 import asyncio
+import gc
 import itertools
 import socket
 import ssl
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 
@@ -17,33 +18,28 @@ from aiohttp import web
 
 from exchange.records.trading.entities import Token
 from gateway.transport.turns import Lane, Share, get_turns
-from ordinal.http.connections import HttpConnection, MeteredWebSocket, get_share
+from ordinal.http.connections import HttpConnection, MeteredWebSocket, get_connection, get_share
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import PROXIES, HttpListener, bind_tcp
 from ordinal.http.proxies import NO_PROXIES, Proxies
 from ordinal.http.tokens import hash_token
-from tests.kit.load.http_flood import create_client_context, request
+from tests.kit.load.http_flood import UPGRADE, create_client_context, request
 from tests.kit.macos import needs_linux
 from tests.kit.ports import HOST
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, until
 
 LIMITS = ListenerLimits(connections=512, timeout_ms=60_000, header_bytes=1_024)
 TOKENS = {hash_token(name): Token(name=name, role="trader", participant=name.upper()) for name in ("acme", "bolt")}
 ACME, BOLT = (f"Authorization: Bearer {name}\r\n" for name in ("acme", "bolt"))
 CHUNKED = "Transfer-Encoding: chunked\r\n"
-UPGRADE = (
-    "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
-    + "A" * 22
-    + "==\r\n"
-)
 CONNECTIONS = 10
 
 
 class WorkClock:
     """The clock of the turns in these tests. Only `Server.work` takes CPU time, and nothing preempts the server.
 
-    With the real clocks, a busy machine or a garbage collection would change who goes first.
+    With the real clocks, a busy machine would change who goes first.
     """
 
     cpu_ns = 0
@@ -73,11 +69,16 @@ class Server:
     port: int = 0
     done: Counter[str] = field(default_factory=Counter)
     disconnects: Disconnects = field(default_factory=Disconnects)
+    held: list[tuple[HttpConnection, asyncio.Event]] = field(default_factory=list)
+    """The connection of each request for /hold, and the event that lets it end."""
 
     async def handle(self, received: web.Request) -> web.StreamResponse:
         address = received.remote or ""
         if received.path == "/costly":
             self.work(address)
+        elif received.path == "/hold":
+            self.held.append((get_connection(received), release := asyncio.Event()))
+            await release.wait()
         elif received.path == "/steps":
             await self.work_in_steps(address)
         elif received.path == "/tasks":
@@ -217,6 +218,14 @@ async def test_request_overtakes_a_flood_of_new_connections(address: str, path: 
 
 
 @needs_linux
+async def test_request_with_a_token_overtakes_a_flood_from_many_addresses() -> None:
+    async with serve() as server:
+        for host in range(1, 201):
+            server.pile_up(1, request("/costly"), f"127.0.1.{host}")
+        assert await server.probe(headers=ACME) < 100
+
+
+@needs_linux
 async def test_flood_of_closed_connections_is_not_served() -> None:
     async with serve() as server:
         for connection in server.pile_up(200, request("/costly")):
@@ -272,6 +281,72 @@ async def test_costly_lane_does_not_take_the_turns_of_another() -> None:
     done_before = server.done.total()
     await floods
     assert done_before < 10
+
+
+@pytest.mark.parametrize("run", [Share.measure, Share.run_in_turn])
+async def test_peer_is_not_charged_for_a_garbage_collection(run: Callable[[Share, Callable[[], None]], object]) -> None:
+    kept: list[list[int]] = []
+    phases: list[str] = []
+
+    def make_collection_due() -> None:
+        kept.extend([] for _ in range(2 * gc.get_threshold()[0]))
+
+    def take_time(phase: str, details: dict[str, int]) -> None:
+        WorkClock.cpu_ns += 50_000_000
+        phases.append(phase)
+
+    unlucky, other = (get_turns().authenticated.find_peer(name) for name in ("unlucky", "other"))
+    run(Share(other), lambda: None)
+    gc.callbacks.append(take_time)
+    try:
+        run(Share(unlucky), make_collection_due)
+        kept.extend([] for _ in range(1_000))  # the next allocations start the collection
+    finally:
+        gc.callbacks.remove(take_time)
+    assert phases[:2] == ["start", "stop"]
+    assert unlucky.place == other.place
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+async def test_headers_are_limited_in_total(has_tls: bool) -> None:
+    padding = f"Padding: {'x' * 3_989}\r\n"  # 4,000 bytes
+    async with serve(has_tls, LIMITS._replace(header_bytes=8_190)) as server:
+        reader, writer = await server.connect()
+        for _ in range(3):
+            writer.write(request("/", 8 * padding + "Content-Length: 100000\r\n", "POST") + bytes(100_000))
+            assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
+        writer.write(request("/", 13 * padding).removesuffix(b"\r\n"))
+        assert b"at most 32 headers, of 8190 bytes each and 32768 bytes together" in await reader.readuntil(b"}")
+
+
+async def test_body_behind_a_declined_upgrade_does_not_count_as_headers() -> None:
+    async with serve() as server:
+        reader, writer = await server.connect()
+        writer.write(request("/", UPGRADE) + request("/", "Content-Length: 300000\r\n", "POST") + bytes(300_000))
+        await reader.readuntil(b"\r\n\r\n")
+        assert b"Done: 300000" in await reader.readuntil(b"\r\n\r\n")
+
+
+@pytest.mark.long
+async def test_pipelined_requests_wait_in_the_socket_and_keep_their_age() -> None:
+    async with serve() as server:
+        reader, writer = await server.connect()
+        padding = f"Padding: {'x' * 1_000}\r\n" * 10
+        writer.write(request("/hold") + request("/", padding) * 5)
+        await until(lambda: server.held)
+        [(connection, release)] = server.held
+        for _ in range(50):  # enough turns to read it all
+            await server.probe()
+        assert connection.has_waiting_input()
+        arrived_s = connection.arrived_s
+        await until(lambda: connection.table.noticed_s > arrived_s)
+        release.set()
+        for _ in range(6):
+            assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
+        assert connection.arrived_s == arrived_s  # their wait counts, so that a late order is rejected
+        writer.write(request("/"))
+        await reader.readuntil(b"\r\n\r\n")
+        assert connection.arrived_s > arrived_s
 
 
 async def test_failed_handshake_is_counted() -> None:
