@@ -439,7 +439,7 @@ class OperatorPeer:
         self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
     ) -> str:
         partition, tail = writer.partition, format_command("tail", writer.partition)
-        if confirmation.durable and not isinstance(error, ForeignRecordsError):
+        if confirmation.durable and isinstance(error, TimeoutError):
             position = confirmation.positions[0]
             advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
             return (

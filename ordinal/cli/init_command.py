@@ -31,7 +31,7 @@ from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
-# After the first start, use `ordinal apply` to change instruments, members or risk controls. A restart does not.
+# After the first start, change instruments, members or risk controls with `ordinal apply`, not with a restart.
 
 [venue]
 name = "venue"
@@ -100,7 +100,7 @@ purpose = "market_data"
 _PREDICTION_CONFIG = """\
 # An Ordinal prediction market. The Ordinal repository has its guide in docs/venue/prediction-market.md,
 # and describes the keys in docs/reference/config.md.
-# After the first start, use `ordinal apply` to change instruments, members or risk controls. A restart does not.
+# After the first start, change instruments, members or risk controls with `ordinal apply`, not with a restart.
 
 [venue]
 name = "venue"
@@ -325,7 +325,8 @@ def demo(
     """Run the demo venue in this directory, with its trading bots, until Ctrl-C.
 
     The first run writes venue.toml and the demo's other files here, and overwrites nothing. The data goes to
-    data/venue, and a later run continues from it. Every password and token is `demo`.
+    data/venue, and a later run continues from it. Every password and the operator's token are `demo`.
+    The members' tokens are `acme` and `bolt`.
 
     Example: ordinal demo --port-base 9100
     """
@@ -338,6 +339,8 @@ def demo(
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
     path = shlex.quote(str(DEFAULT_CONFIG.absolute()))
     print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
+    if data is not None:
+        print(f"and give them the option --data {shlex.quote(str(data.absolute()))}", flush=True)
     with show_errors_on_terminal(), record_failed_start(DEFAULT_CONFIG, data):
         venue = load_venue(DEFAULT_CONFIG, port_base, host, plain_tcp)
         if venue.accept_clock is None:  # release 1.2 and earlier wrote the file without this key
