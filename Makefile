@@ -92,8 +92,8 @@ $(VENV)/.collected: $(INSTALLED_TEST)
 
 # Each run lists its slowest tests, so that a log shows where the time goes.
 LONG := $(BIN)/pytest -m "long and not soak" --durations 40
-# These run one at a time. A cluster that recovers from a fault, or a venue whose 130 or 150 members all act at once,
-# needs both cores to keep the product's timeouts.
+# These run last, one at a time. A cluster that recovers from a fault, or a venue whose 130 or 150 members all act at
+# once, needs both cores to keep the product's timeouts.
 ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py tests/processes/test_class_of_consoles.py \
 	tests/processes/test_overload_benchmark.py
 # These only compute. They have no deadline on the real clock, so they can use the CPU time that the others leave.
@@ -105,12 +105,12 @@ COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outp
 		market_data/test_subscriber.py messages/test_execution_report.py order_entry/test_order_laws.py)
 test-long: $(INSTALLED_LONG) system-packages chromium network-tools $(JSPUREFIX) bytecode
 	@$(MAKE) --no-print-directory --jobs 2 long-tests long-computations
+	$(LONG) $(ALONE)
 
 .PHONY: long-tests long-computations
 # Most of these wait for processes, timers or disks, so three workers would leave the cores partly idle.
 long-tests:
 	$(LONG) $(PARALLEL) 4 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
-	$(LONG) $(ALONE)
 
 long-computations:
 	nice -n 19 $(LONG) --time-limit 4800 $(COMPUTING)

@@ -4,7 +4,7 @@ During each fault, a kill switch must work on every node that trades. While a no
 member API of the others.
 
 ACME's sessions have a short HeartBtInt, so they fail over quickly. BOLT-1 has the usual one and cancel on disconnect:
-it must stay connected unless its own gateway is lost, or a leader's narrow link holds up that gateway's heartbeats.
+it must stay connected unless its own gateway is lost, or a leader's narrow link makes that gateway time out.
 The environment variable FAULTS sets the number of node faults.
 """
 
@@ -19,7 +19,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import aiohttp
 import pytest
@@ -56,10 +56,31 @@ _TWO_ELECTIONS_S = 18
 """After this time alone, a server has a higher term than the others."""
 _CONGESTED = "is slow: its link to the other nodes cannot carry the traffic; the server"
 _HAND_OVER = "handing over a slow server's leadership"
-_GATEWAY_TIMEOUT = "client disconnected because a partition has not heard from this gateway"
+_GATEWAY_TIMEOUTS = (
+    "client disconnected because a partition has not heard from this gateway",
+    "client disconnected because its session's journal cannot be written",
+)
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
-LIMITS = ("[node.n1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[node.n1]")
-"""Restarted decoders restore a checkpoint. ACME never cancels, and would reach the default limit in 15 minutes."""
+LIMITS = "[limits]\ncheckpoint_records = {}\nmax_open_orders = 100_000\n\n[node.n1]"
+"""ACME never cancels, and would reach the default limit of open orders in 15 minutes."""
+
+
+class Load(NamedTuple):
+    """The pause after each trader's order, and few enough records between checkpoints that a restart finds one."""
+
+    order_interval_s: float
+    checkpoint_records: int
+
+
+BUSY = Load(order_interval_s=0.02, checkpoint_records=2_000)
+LIGHT = Load(order_interval_s=0.1, checkpoint_records=200)
+"""For CI. Three busy nodes saturate two slow cores, and a node that returns then needs minutes to catch up."""
+
+
+@pytest.fixture
+def load() -> Load:
+    """A test may parametrize it. Only a busy venue congests a narrow link."""
+    return BUSY
 
 
 @pytest.fixture
@@ -69,11 +90,15 @@ def added_nodes() -> tuple[str, ...]:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, added_nodes: tuple[str, ...]) -> Iterator[Cluster]:
+def cluster(
+    tmp_path: Path, added_nodes: tuple[str, ...], load: Load, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Cluster]:
     if missing := find_missing_feature():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
         report(missing)
-    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, LIMITS, added_nodes=added_nodes) as running:
+    monkeypatch.setattr("tests.cluster.members.ORDER_INTERVAL_S", load.order_interval_s)
+    limits = "[node.n1]", LIMITS.format(load.checkpoint_records)
+    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, limits, added_nodes=added_nodes) as running:
         yield running
 
 
@@ -85,7 +110,9 @@ def disks(tmp_path: Path) -> Iterator[dict[str, StallableDisk]]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [5, pytest.param(50, marks=pytest.mark.soak)])
+@pytest.mark.parametrize(
+    ("count", "load"), [(5, LIGHT), pytest.param(50, BUSY, marks=pytest.mark.soak)], ids=["5", "50"]
+)
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
     async with trading_through_faults(cluster, tmp_path) as faults:
         await faults.run(int(os.environ.get("FAULTS", count)))
@@ -102,6 +129,7 @@ async def test_sessions_move_to_a_gateway_that_has_not_read_their_reports(cluste
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("load", [LIGHT, pytest.param(BUSY, marks=pytest.mark.soak)], ids=["light", "busy"])
 async def test_others_trade_while_a_leaders_disk_is_stalled(
     disks: dict[str, StallableDisk], cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -137,10 +165,10 @@ async def test_others_take_over_from_a_distant_node_and_from_one_with_a_narrow_l
 @pytest.mark.long
 @pytest.mark.soak
 @pytest.mark.parametrize(("name", "bits_per_s"), [("n1", 2e6), ("n2", 1e6), ("n3", 1e6)])
+@pytest.mark.parametrize("load", [BUSY._replace(order_interval_s=0.008)])
 async def test_lasting_slow_link_causes_no_further_election(
-    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, bits_per_s: float
+    cluster: Cluster, tmp_path: Path, name: str, bits_per_s: float
 ) -> None:
-    monkeypatch.setattr("tests.cluster.members.ORDER_INTERVAL_S", 0.008)
     async with trading_through_faults(cluster, tmp_path) as faults:
         await faults.move_away(cluster.nodes[name], Link(round_trip_s=0.06))
         await faults.narrow_link(cluster.nodes[name], Link(bits_per_s=bits_per_s), lasts_s=60)
@@ -344,7 +372,7 @@ class FaultInjector:
         """Narrow a leader's links. All clients must trade again, and then see no election for `lasts_s`."""
         others = self._list_others(node)
         await self._cluster.make_leader(node, "sym-1")
-        async with self._check_isolation(f"narrow {node.name}", node, delays_heartbeats=True):
+        async with self._check_isolation(f"narrow {node.name}", node, delays_gateways=True):
             with self._cluster.slow_links([node], link):
                 narrowed_at = time.monotonic()
                 for other in others:
@@ -437,12 +465,13 @@ class FaultInjector:
 
     @asynccontextmanager
     async def _check_isolation(
-        self, label: str, lost: Node | None, is_restarted: bool = False, delays_heartbeats: bool = False
+        self, label: str, lost: Node | None, is_restarted: bool = False, delays_gateways: bool = False
     ) -> AsyncIterator[None]:
         """Check that a fault restarts no other process, and disconnects `steady` only if its node is `lost`.
 
-        A fault that `delays_heartbeats` may also disconnect it, but only because its gateway has timed out. Over a
+        A fault that `delays_gateways` may also disconnect it, but only because its gateway has timed out. Over a
         narrow link, one follower's route can stall for seconds while the leader commits clock ticks with the other.
+        Also, detecting the congestion and electing a new leader can together outlast `election_timeout_s`.
         """
         steady, started = self._steady, time.monotonic()
         nodes = [node for node in self._cluster.nodes.values() if not (is_restarted and node is lost)]
@@ -457,11 +486,11 @@ class FaultInjector:
         await self._flow.wait_until_trading(self._flow.clients)
         print(f", healthy after {time.monotonic() - started:.1f} s", end="", flush=True)
         assert {node.name: await node.fetch_pids() for node in nodes} == pids, label
-        has_timed_out = delays_heartbeats and self._count_gateway_timeouts() > timeouts_before
+        has_timed_out = delays_gateways and self._count_gateway_timeouts() > timeouts_before
         assert is_affected or has_timed_out or (len(steady.logons), steady.disconnect_cancels) == before, label
 
     def _count_gateway_timeouts(self) -> int:
-        return sum(node.count_events(_GATEWAY_TIMEOUT) for node in self._cluster.nodes.values())
+        return sum(node.count_events(event) for node in self._cluster.nodes.values() for event in _GATEWAY_TIMEOUTS)
 
 
 async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:

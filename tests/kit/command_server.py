@@ -27,6 +27,8 @@ _PRELOADED = (
     "rich.progress",
 )
 _NUMBER_BYTES = 16
+_FORWARDED_VARIABLE = "ORDINAL_TOKEN"
+"""Each fork gets its present value, which is safe because no module reads it on import."""
 
 
 class Fork:
@@ -111,7 +113,8 @@ class CommandServer:
         ours, theirs = socket.socketpair()
         with theirs:
             socket.send_fds(self._connect(), [b"!"], [it.fileno() for it in (theirs, *streams)])
-        request = [[os.fspath(word) for word in command], str(cwd.absolute()), timeout_s, is_venue]
+        words = [os.fspath(word) for word in command]
+        request = [words, str(cwd.absolute()), timeout_s, is_venue, os.environ.get(_FORWARDED_VARIABLE)]
         ours.sendall(json.dumps(request).encode())
         ours.shutdown(socket.SHUT_WR)
         return Fork(command, ours)
@@ -149,8 +152,9 @@ def redirect_failed_starts(directory: Path) -> None:
 
 
 def _describe_surroundings() -> tuple[dict[str, str], str]:
-    """Return the environment variables and the network namespace."""
-    variables = {name: value for name, value in os.environ.items() if name != "PYTEST_CURRENT_TEST"}
+    """Return the environment variables that a fork inherits from the server, and the network namespace."""
+    ignored = "PYTEST_CURRENT_TEST", _FORWARDED_VARIABLE
+    variables = {name: value for name, value in os.environ.items() if name not in ignored}
     return variables, Path("/proc/thread-self/ns/net").resolve().name  # a constant on a system without /proc
 
 
@@ -173,7 +177,7 @@ def _prepare_command(connection_descriptor: int, *standard_streams: int) -> bool
     The child returns to run the command, with whether that is a venue.
     """
     with socket.socket(fileno=connection_descriptor) as connection, connection.makefile() as request:
-        sys.argv, directory, timeout_s, is_venue = json.load(request)
+        sys.argv, directory, timeout_s, is_venue, token = json.load(request)
         if pid := os.fork():
             connection.sendall(b"%*d" % (_NUMBER_BYTES, pid))
             connection.sendall(b"%*d" % (_NUMBER_BYTES, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
@@ -182,6 +186,8 @@ def _prepare_command(connection_descriptor: int, *standard_streams: int) -> bool
         os.dup2(descriptor, target)
         os.close(descriptor)
     os.chdir(directory)
+    if token is not None:
+        os.environ[_FORWARDED_VARIABLE] = token
     signal.alarm(timeout_s)
     return is_venue
 

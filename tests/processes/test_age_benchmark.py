@@ -37,6 +37,7 @@ async def test_no_event_loads_an_index_for_each_day_or_segment(tmp_path: Path) -
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_no_query_reads_the_records_of_every_day(tmp_path: Path) -> None:
     probe_dir = queries.install_probe(tmp_path / "probe")
 

@@ -49,6 +49,7 @@ def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
                 f"http://{venue.host}:{venue.http_port}/api/v1/openapi.json", "--include-path-regex", paths,
                 "--header", f"Authorization: Bearer {token}",
                 "--checks", "not_a_server_error,response_schema_conformance",
+                "--request-timeout", "120",  # the first query starts a child process, which has a low priority
                 "--suppress-health-check", "all", "--no-shrink", *options.split(),
             ]  # fmt: skip
             done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=3_600, check=False)

@@ -17,6 +17,7 @@ from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.running_venue import running_venue
+from tests.soak import soak_after
 
 CONSOLES = [f"C{number}" for number in range(100)]
 BOTS = [f"B{number}" for number in range(30)]
@@ -40,10 +41,11 @@ def make_secret(name: str) -> str:
 class Console:
     """The requests of a browser, which has six connections to a host and two WebSockets.
 
-    Unlike the real console, it repeats no order after an error response.
+    It sends an order up to `attempts` times while the venue is too busy for it. The real console repeats one too.
     """
 
-    def __init__(self, http: aiohttp.ClientSession, name: str, failures: Counter[str]) -> None:
+    def __init__(self, http: aiohttp.ClientSession, name: str, failures: Counter[str], attempts: int) -> None:
+        self._attempts = attempts
         self._http = http
         self._secret = make_secret(name)
         self._failures = failures
@@ -72,8 +74,11 @@ class Console:
         return outcomes
 
     async def _post(self, order: dict[str, str]) -> str:
-        async with self._http.post("/api/v1/orders", json=order, headers=self._token) as response:
-            reply = await response.json()
+        for _ in range(self._attempts):
+            async with self._http.post("/api/v1/orders", json=order, headers=self._token) as response:
+                reply = await response.json()
+            if response.ok or reply["code"] not in ("not_ready", "outcome_unknown"):
+                break
         return reply["status"] if response.ok else json.dumps(reply)
 
     async def _get(self, path: str, headers: dict[str, str] | None = None) -> None:
@@ -117,7 +122,9 @@ def write_class(directory: Path) -> Path:
 
 
 @pytest.mark.long
-async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path) -> None:
+@pytest.mark.parametrize("attempts", soak_after(1, [4, 1]))
+async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path, attempts: int) -> None:
+    """One attempt is enough only on a machine that is fast enough for the class, which CI's need not be."""
     failures: Counter[str] = Counter()
     with running_venue(tmp_path / "data", write_class(tmp_path)) as venue:
         venue.wait_until_healthy()
@@ -128,7 +135,7 @@ async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path) -> None:
 
             async def attend(name: str) -> list[str]:
                 http = aiohttp.ClientSession(url, connector=aiohttp.TCPConnector(limit=6 + 2, keepalive_timeout=5))
-                console = Console(await stack.enter_async_context(http), name, failures)
+                console = Console(await stack.enter_async_context(http), name, failures, attempts)
                 await console.load()
                 background.extend(map(group.create_task, console.list_work()))
                 return await console.trade()

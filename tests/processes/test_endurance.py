@@ -22,7 +22,6 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import running_pid
 from tests.processes.logged_reports import MASS_SUMMARIES, expected_drop_copies, expected_reports, reports_in
-from tests.soak import soak_except
 
 pytestmark = pytest.mark.usefixtures("real_starts")
 
@@ -175,14 +174,14 @@ async def run_endurance(
 
 
 @pytest.mark.long
-@pytest.mark.soak
 async def test_eight_sessions_outlive_gateways(scratch: Path) -> None:
     layout = VenueLayout(drop_copy_count=4, disconnect_grace_s=1, limits=LIMITS)
     await run_endurance(layout.write(scratch), layout, ["gateway"], seed=1, seconds=10, rate=300, pause_s=0.5)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("layout", "seed"), soak_except([("low-latency", 0)], product(ALL_LAYOUTS, range(3))))
+@pytest.mark.soak
+@pytest.mark.parametrize(("layout", "seed"), list(product(ALL_LAYOUTS, range(3))))
 async def test_two_hundred_sessions_and_fifty_drop_copies_outlive_every_process(
     layout: str, seed: int, scratch: Path
 ) -> None:

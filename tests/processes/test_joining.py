@@ -12,7 +12,7 @@ from ordinal import ApiError, AsyncClient
 from ordinal.client import connect_admin
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.joining import CODE, PLAYER, format_url, join
-from tests.kit.member_client import open_member
+from tests.kit.member_client import MemberClient, build_order, open_member
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until
 
@@ -29,6 +29,13 @@ def write_single(directory: Path, *replacements: tuple[str, str]) -> Path:
     )
 
 
+async def enter_patiently(member: MemberClient, *terms: str) -> None:
+    """Enter an order, and send it again for as long as a busy machine makes it time out."""
+    order = build_order(*terms)
+    while (reply := await member.call("POST", "orders", order))[0] != 200:
+        assert reply[1]["code"] in ("not_ready", "outcome_unknown"), reply
+
+
 async def play(venue: RunningVenue, number: int, everyone: asyncio.Barrier) -> str:
     """Join, hold both WebSockets, and trade together with everyone else. Return the participant."""
     status, joined = await join(venue, f"Player {number}")
@@ -39,11 +46,11 @@ async def play(venue: RunningVenue, number: int, everyone: asyncio.Barrier) -> s
         feed = await stack.enter_async_context(member.session.ws_connect("/api/v1/stream"))
         await feed.send_json({"type": "subscribe", "symbol": "ALFA"})
         await everyone.wait()
-        await member.enter("buy", "1", "10.00")
+        await enter_patiently(member, "buy", "1", "10.00")
         await everyone.wait()
         if number == 0:
             async with open_member(venue, "acme") as seller:
-                await seller.enter("sell", str(everyone.parties), "10.00")
+                await enter_patiently(seller, "sell", str(everyone.parties), "10.00")
         assert [(await events.receive())["event"] for _ in range(2)] == ["accepted", "fill"]
         while not (await feed.receive_json()).get("trades"):
             pass

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kit.configs import SINGLE
+from tests.kit.configs import SINGLE, write_demo
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
@@ -47,9 +47,11 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
 async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: Path) -> None:
     """A reader's position may be in an epoch of the first run, which must not force a rewind."""
     data = scratch / "data"
-    with running_venue(data) as venue:
+    # On a busy host, a restart could otherwise close the gate, which rejects the next order.
+    config = write_demo(scratch, append="\n[limits]\nstall_timeout_ms = 120_000\n")
+    with running_venue(data, config) as venue:
         venue.stop()
-    with running_venue(data) as venue:
+    with running_venue(data, config) as venue:
         before = await venue.processes()
         with StockClient(scratch, venue.order_entry_port, "ACME-1") as acme:
             for number in range(3):
@@ -58,5 +60,5 @@ async def test_sequencer_kill_in_second_run_restarts_no_other_process(scratch: P
                 report = acme.report()
                 assert (report[150], report[11]) == ("0", f"rest-{number}")
         after = await venue.processes()
-    assert_audit_passes(DEMO, data)
+    assert_audit_passes(config, data)
     assert {name for name, pid in after.items() if pid != before[name]} == {"sequencer"}

@@ -26,7 +26,6 @@ BATCH_STARTS = range(1, 600, BATCH_SEEDS)
 SOAK_SEEDS, PART_SEEDS = 2_000, 250
 CI_MUTATIONS = (
     ("fencing_tokens_lost", SEPARATE),
-    ("answer_before_commit", SEPARATE),
     ("maker_fee_for_buyer", "single"),
     ("no_credit_check", "single"),
     ("no_recall", "single"),

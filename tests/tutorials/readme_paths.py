@@ -89,7 +89,9 @@ def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
     columns, *fills = map(str.split, terminal.run(list_fills).splitlines())
     assert columns == shown.splitlines()[0].split()
     assert [fill[2:] for fill in fills if "ALFA" in fill] == [["ACME", "ALFA", "buy", "40", "10.5", "0"]]
-    assert "WARNING" not in (terminal.directory / "stderr.log").read_text()
+    warnings = [line for line in (terminal.directory / "stderr.log").read_text().splitlines() if "WARNING" in line]
+    # On a busy machine, the first heartbeat can come after the grace period of the start.
+    assert [line for line in warnings if "waiting for a feed heartbeat" not in line] == []
 
 
 def scrape_demo(guide: Guide, terminal: Terminal) -> None:

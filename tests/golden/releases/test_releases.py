@@ -37,10 +37,13 @@ from tests.kit.program import assert_audit_passes, ordinal
 from tests.kit.running_venue import call, running_venue
 from tests.kit.waiting import wait_until
 from tests.ordinal.history.audit.outsider import run_reader, select_lines
+from tests.soak import soak_except
 from tests.tidy.sources import ROOT
 
 PARTITIONS = ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session")
 SINCE_1_3 = RELEASES[RELEASES.index("1.3.0") :]
+STARTED = soak_except([(RELEASES[0],), (RELEASES[-2],), (RELEASES[-1],)], [(name,) for name in RELEASES])
+"""The logs on which a real venue is started. CI takes the oldest and the two newest, but audits them all."""
 RULES = sorted(Rules)
 """Those of each golden log, and then of any release that has none yet."""
 FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
@@ -233,6 +236,7 @@ def test_a_chain_of_backups_begins_after_the_backup(release: Path, capsys: pytes
 
 @pytest.mark.long
 @needs_libfaketime
+@pytest.mark.parametrize("release", STARTED, indirect=True)
 def test_the_backup_is_restored(release: Path) -> None:
     config, clock = release / "backup/config/venue.toml", FakeClock(release)
     clock.set_shift(timedelta(hours=1))
@@ -249,6 +253,7 @@ def test_the_backup_is_restored(release: Path) -> None:
 @pytest.mark.long
 @needs_libfaketime
 @pytest.mark.parametrize("backup", ["backup", "after-removal"])
+@pytest.mark.parametrize("release", STARTED, indirect=True)
 async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances(release: Path, backup: str) -> None:
     config, data, clock = release / backup / "config/venue.toml", release / "data", FakeClock(release)
     has_history = backup == "backup"

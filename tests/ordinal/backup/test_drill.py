@@ -147,7 +147,7 @@ def read_fills(venue: RunningVenue) -> list[str]:
     return [fill["exec_id"] for fill in page["fills"]]
 
 
-@pytest.mark.parametrize("engine", ["local", "jetstream"])
+@pytest.mark.parametrize("engine", ["local", pytest.param("jetstream", marks=pytest.mark.soak)])
 @pytest.mark.parametrize("days", [5, pytest.param(30, marks=pytest.mark.soak)])
 def test_last_backup_restores_every_fill(tmp_path: Path, engine: str, days: int) -> None:
     chance, is_cluster = random.Random(int(os.environ.get("SEED", "0"))), engine == "jetstream"

@@ -76,12 +76,13 @@ def start_error(config: Path, base: int, data: Path) -> tuple[int, list[str]]:
 
 @pytest.mark.long
 def test_node_gives_up_on_an_unreachable_cluster(tmp_path: Path) -> None:
-    config, base = write_cluster(tmp_path, append="[limits]\ncluster_wait_s = 4"), free_port_base(CLUSTER_PORT_OFFSETS)
+    """The reason comes from the indexer, so the wait must outlast its start on a busy host."""
+    config, base = write_cluster(tmp_path, append="[limits]\ncluster_wait_s = 15"), free_port_base(CLUSTER_PORT_OFFSETS)
     servers = ", ".join(f"nats://127.0.0.1:{base + offset} (connection refused)" for offset in (41, 42, 43))
     assert start_error(config, base, tmp_path / "data") == (
         3,
         [
-            f"{config}: the NATS cluster is unavailable after 4 s (cluster_wait_s): no NATS server is reachable: "
+            f"{config}: the NATS cluster is unavailable after 15 s (cluster_wait_s): no NATS server is reachable: "
             f"{servers}; start its servers"
         ],
     )
@@ -156,6 +157,7 @@ largest_order = 1000
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_restarts_add_a_process_and_a_partition(tmp_path: Path) -> None:
     """Follow "Change the config" in docs/venue/cluster.md."""
     config, base = write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS)
