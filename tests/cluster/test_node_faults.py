@@ -154,6 +154,7 @@ async def test_each_disk_stalls_alone_and_then_with_another(
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_others_take_over_from_a_distant_node_and_from_one_with_a_narrow_link(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -114,6 +114,7 @@ def is_healthy(port: int) -> bool:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_the_venue_continues_from_the_volume_of_separate_processes(tmp_path: Path) -> None:
     """Up to release 1.2, the compose file ran each process by itself."""
     config = shutil.copytree(CLEARING_DEMO.parent, tmp_path / "config")

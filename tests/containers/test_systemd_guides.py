@@ -160,6 +160,7 @@ def test_venue_is_backed_up_and_restored_under_the_unit(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.soak
 def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(tmp_path: Path) -> None:
     storage, upgrade = Guide("docs/venue/storage.md"), Guide("docs/venue/upgrade.md")
     (key,), (add_disk,) = (storage.take("Add a second disk", language) for language in ("toml", "bash"))
@@ -195,6 +196,7 @@ def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(
     ]
 
 
+@pytest.mark.soak
 def test_restore_needs_a_second_disk_that_the_venue_can_write(tmp_path: Path) -> None:
     (key,) = Guide("docs/venue/storage.md").take("Add a second disk", "toml")
     restore, _ = (

@@ -43,6 +43,8 @@ ROLE_FAILURES = ("service crashed", "service failed", "replica failed")
 """The events of a failure that a shared process outlives."""
 _LAST_LINE = "Ctrl-C stops it\n"
 _LOG_TAIL_BYTES = 3_000
+_START_DEADLINE_S = 3 * DEADLINE_S
+"""Beside other tests on a slow host, a cluster of three nodes can need more than a minute to open."""
 
 
 class VenueError(RuntimeError):
@@ -126,7 +128,7 @@ class RunningVenue:
         """The standard output so far."""
         return self._output.read_text()
 
-    def wait_for_banner(self, timeout_s: float = DEADLINE_S) -> None:
+    def wait_for_banner(self, timeout_s: float = _START_DEADLINE_S) -> None:
         """Wait until the start-up banner is complete. Raise VenueError with the log tail on failure."""
         end = time.monotonic() + timeout_s
         while _LAST_LINE not in self.printed:

@@ -22,6 +22,7 @@ SEARCH_RECORDS = 4 * ORDERS_PER_DAY
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_no_event_loads_an_index_for_each_day_or_segment(tmp_path: Path) -> None:
     async def measure(name: str, age: Age) -> dict[str, int]:
         # A backup does not read through the sequencer, which counts the indexes. The next test covers it.

@@ -11,6 +11,7 @@ from exchange.records.ledger.transactions import decode_transaction
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_only_the_real_venue_has_fees_budgets_and_fractions(tmp_path: Path) -> None:
     (table,) = booking.measure(Options(targets=("single",), rounds=1, scale=0.02), tmp_path)
     assert table.columns == ["Measure", "Real venue", "Bare venue"]

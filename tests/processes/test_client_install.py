@@ -184,6 +184,7 @@ def test_a_running_program_can_install_it_and_an_old_command_upgrades_it(
     assert notebook.run("-c", f"{code}; print(ordinal.__file__)") == f"{notebook.site}/ordinal_client/__init__.py\n"
 
 
+@pytest.mark.soak
 def test_the_client_and_a_full_ordinal_do_not_harm_each_other(wheel_url: str, tmp_path: Path) -> None:
     both = Environment(tmp_path / "venv")
     (both.site / "dependencies.pth").write_text(next(path for path in sys.path if path.endswith("site-packages")))

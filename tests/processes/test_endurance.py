@@ -174,6 +174,7 @@ async def run_endurance(
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_eight_sessions_outlive_gateways(scratch: Path) -> None:
     layout = VenueLayout(drop_copy_count=4, disconnect_grace_s=1, limits=LIMITS)
     await run_endurance(layout.write(scratch), layout, ["gateway"], seed=1, seconds=10, rate=300, pause_s=0.5)

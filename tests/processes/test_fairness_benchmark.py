@@ -9,6 +9,7 @@ from bench.options import Options
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_only_the_offender_is_rejected(tmp_path: Path) -> None:
     behaviour = "Floods cancels of unknown orders"  # unlike THROTTLED, its reject does not need a fast machine
     (table,) = fairness.measure(Options(scale=0.3), tmp_path, [behaviour])
@@ -32,6 +33,7 @@ def test_lists_and_logons_succeed_under_full_order_flow(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_kill_switch_stops_a_runaway_bot(tmp_path: Path) -> None:
     (table,) = runaway.measure(Options(scale=0.2), tmp_path, ["single"])
     assert [row[0] for row in table.rows] == ["single"]

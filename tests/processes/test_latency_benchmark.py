@@ -49,6 +49,7 @@ SYNCED = Options(targets=("quickfix-synced",), rates=(2_000,), rounds=1, scale=0
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @needs_quickfix
 def test_quickfix_syncs_in_a_synchronous_directory(tmp_path: Path) -> None:
     if not make_synchronous(tmp_path):
@@ -57,6 +58,7 @@ def test_quickfix_syncs_in_a_synchronous_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 @needs_quickfix
 def test_a_store_that_is_not_synced_fails_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.targets.make_synchronous", lambda _: True)

@@ -168,6 +168,7 @@ async def test_the_demo_trades_after_a_week_off_a_long_sleep_and_a_step_back(hos
     assert events[:2] == ["venue open", "venue open"], "the clock disagreed before the second opening"
 
 
+@pytest.mark.soak
 def test_the_next_class_plays_again_and_its_round_survives_steps_of_the_clock(host: Host) -> None:
     with host.clock.installed(), RunningGame(host.data, CASES / "estimate.toml") as game:
         ada, li = game.join("Ada"), game.join("Li")
@@ -192,6 +193,7 @@ def test_the_next_class_plays_again_and_its_round_survives_steps_of_the_clock(ho
             wait_until(partial(is_trading_on, day))
 
 
+@pytest.mark.soak
 async def test_a_sandbox_fills_orders_after_a_week_off(host: Host) -> None:
     for name, shift in (("1", timedelta()), ("2", NEXT_WEEK)):
         host.clock.set_shift(shift)

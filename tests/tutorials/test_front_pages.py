@@ -134,6 +134,7 @@ def test_the_installation_starts_in_a_locale_that_cannot_decode_its_path(clone: 
     assert open_terminal(tmp_path, clone).run("LC_ALL=C ordinal --version").startswith("ordinal ")
 
 
+@pytest.mark.soak
 def test_a_type_checker_finds_the_client_and_a_pulled_module_from_another_folder(clone: Path, tmp_path: Path) -> None:
     terminal = open_terminal(tmp_path, clone)
     (clone / "ordinal/pulled.py").write_text("SYMBOL = 'GAMA'\n")

@@ -7,7 +7,7 @@ import re
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -27,6 +27,7 @@ from tests.kit.wire import split_tags
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.monitor.prometheus_server import RULES, Prometheus, require_prometheus, running_prometheus
+from tests.soak import soak_after
 from tests.tidy.sources import ROOT
 
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
@@ -338,11 +339,14 @@ FAULTS: dict[str, tuple[Callable[[FillPath], AbstractContextManager[None]], tupl
     "booking blocked": (block_booking, close_gate("trades NOT_RUNNING")),
     "unbookable fill": (fill_unknown_symbol, close_gate("trades UNBOOKABLE_MESSAGE")),
 }
+ONE_FAULT_PER_ALERT = ("sequencer frozen", "monitor frozen", "ingester killed", "unbookable fill")
+"""The other faults raise the same alerts with other labels."""
 
 
-def check_faults(prometheus: Prometheus, path: FillPath) -> None:
+def check_faults(prometheus: Prometheus, path: FillPath, names: Iterable[str]) -> None:
     prometheus.shorten_rules(0, *SHORT_WINDOWS)
-    for name, (cause, alerts) in FAULTS.items():
+    for name in names:
+        cause, alerts = FAULTS[name]
         print(time.strftime("%X"), name)  # shown if the test fails
         with cause(path):
             prometheus.wait_for_alerts(*alerts)
@@ -465,7 +469,8 @@ def check_metrics(prometheus: Prometheus, venue: RunningVenue) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("installed")
-def test_each_fault_between_a_fill_and_the_books_raises_its_alert(tmp_path: Path) -> None:
+@pytest.mark.parametrize("faults", soak_after(1, [ONE_FAULT_PER_ALERT, FAULTS]), ids=len)
+def test_each_fault_between_a_fill_and_the_books_raises_its_alert(tmp_path: Path, faults: Iterable[str]) -> None:
     sections = {"clearing": True, "market_data": True, "bots": True, "funded": True}
     config = write_demo(tmp_path, append=LIMITS, layout="standard", **sections)
     limits = ("staleness_limit_s = 10", "staleness_limit_s = 4"), ("[profile]\n", "[profile]\nresend_window_s = 3600\n")
@@ -483,5 +488,5 @@ def test_each_fault_between_a_fill_and_the_books_raises_its_alert(tmp_path: Path
         with running_prometheus(tmp_path / "prometheus", *ports) as prometheus:
             check_demo_is_quiet(prometheus, venue)
             asyncio.run(check_faulty_readers(prometheus, venue))
-            check_faults(prometheus, FillPath(venue, member, postgres))
+            check_faults(prometheus, FillPath(venue, member, postgres), faults)
             check_metrics(prometheus, venue)

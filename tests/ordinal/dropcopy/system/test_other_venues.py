@@ -3,6 +3,7 @@
 import json
 import shutil
 from datetime import UTC, datetime, timedelta
+from itertools import product
 
 import pytest
 
@@ -10,7 +11,7 @@ from tests.kit.ports import free_port
 from tests.kit.quickfix_binding import needs_quickfix
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.dropcopy.system.quickfix_feed import running_feed
-from tests.soak import soak_after
+from tests.soak import soak_after, soak_except
 
 pytestmark = [pytest.mark.long, needs_quickfix]
 
@@ -66,7 +67,14 @@ def test_reports_with_groups_and_user_defined_tags_are_booked(tmp_path, database
         member.wait_for(lambda: b"".join(member.copied("raw")).count(b"9000=2\x019001=first\x019001=second\x01"), 4)
 
 
-@pytest.mark.parametrize("remedy", ["reconcile", "accept-loss"])
+@pytest.mark.parametrize(
+    ("database_url", "remedy"),
+    soak_except(
+        [("postgresql", "reconcile"), ("sqlite", "accept-loss")],
+        product(["sqlite", "postgresql"], ["reconcile", "accept-loss"]),
+    ),
+    indirect=["database_url"],
+)
 def test_gap_fill_over_two_fills_fails_health_until_the_operator_acts(tmp_path, database_url, remedy):
     port, reset = free_port(), datetime.now(UTC) + timedelta(hours=12)
     profile = f'name = "shared-exec-ids", reset = {{ time = "{reset:%H:%M}", time_zone = "UTC" }}'

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from decimal import Decimal
 from itertools import chain
+from pathlib import Path
 
 import aiohttp
 import psutil
@@ -18,10 +19,12 @@ from docs.generators.http_pages import http_pages
 from ordinal.client.member import AsyncClient, Settlement
 from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
+from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, values
 from tests.kit.member_client import MemberClient, MemberStream, add_token, build_order, open_member
 from tests.kit.operations import admin, administer
-from tests.kit.running_venue import RunningVenue
+from tests.kit.program import checkout
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.web.public_api.api_client import DOCUMENT, Json
 
@@ -567,11 +570,16 @@ async def test_revocation_closes_streams_and_removes_the_session(venue: RunningV
     assert [path for path in files if secret.encode() in path.read_bytes()] == []
 
 
-async def test_a_token_has_a_rate_limit(venue: RunningVenue, bolt: MemberClient) -> None:
-    async with open_member(venue, add_token(venue, "flood", "CRUX", "viewer")) as flood, asyncio.timeout(DEADLINE_S):
-        while 429 not in [it[0] for it in await asyncio.gather(*(flood.call("GET", "fills") for _ in range(50)))]:
-            pass
-    await bolt.expect("GET", "fills")
+async def test_a_token_has_a_rate_limit(tmp_path: Path) -> None:
+    """The limit is lowered, because a busy host cannot answer enough requests to reach the real one."""
+    low_limit = ("ordinal/web/member_api/members.py", "MEMBER_REQUESTS_PER_S = 1_000", "MEMBER_REQUESTS_PER_S = 1")
+    sources = checkout(tmp_path / "sources", low_limit)
+    with running_venue(tmp_path / "data", write_demo(tmp_path, layout="single"), sources) as venue:
+        venue.wait_until_healthy()
+        async with open_member(venue, "acme") as acme, open_member(venue, "bolt") as bolt:
+            await acme.expect("GET", "fills")  # a list counts as 20 requests
+            assert await acme.fail("GET", "fills") == (429, "overloaded")
+            await bolt.expect("GET", "fills")
 
 
 def test_the_demo_lists_its_member_tokens(venue: RunningVenue) -> None:
