@@ -574,7 +574,8 @@ async def test_a_token_has_a_rate_limit(tmp_path: Path) -> None:
     """The limit is lowered, because a busy host cannot answer enough requests to reach the real one."""
     low_limit = ("ordinal/web/member_api/members.py", "MEMBER_REQUESTS_PER_S = 1_000", "MEMBER_REQUESTS_PER_S = 1")
     sources = checkout(tmp_path / "sources", low_limit)
-    with running_venue(tmp_path / "data", write_demo(tmp_path, layout="single"), sources) as venue:
+    config = write_demo(tmp_path, clearing=True, layout="single")
+    with running_venue(tmp_path / "data", config, sources) as venue:
         venue.wait_until_healthy()
         async with open_member(venue, "acme") as acme, open_member(venue, "bolt") as bolt:
             await acme.expect("GET", "fills")  # a list counts as 20 requests
