@@ -275,20 +275,22 @@ def write_server_certificate(authority: trustme.CA, path: Path) -> None:
     path.write_bytes(private + builder.sign(issuer_key, hashes.SHA256()).public_bytes(pem))
 
 
-async def check_change_of_gateway(venue: RunningVenue, url: str, status_socket: Path) -> None:
+async def check_change_of_gateway(venue: RunningVenue, url: str, session: str, status_socket: Path) -> None:
     """Suspend the gateway in use while orders are on their way. Each must be entered exactly once."""
     async with AsyncClient(url, "acme", timeout_s=DEADLINE_S) as client:
         await client.cancel_all()
         gateway = await fetch_status(status_socket)
-        assert any(it.connected and it.name.startswith("acme@") for it in gateway.services["gateway"].sessions)
+        connected = {it.name for it in gateway.services["gateway"].sessions if it.connected}
+        assert session in connected
         os.kill(gateway.pid, signal.SIGSTOP)
         try:
             names = [f"hung-{number}" for number in range(20)]
             orders = await asyncio.gather(*(client.buy("ALFA", 1, 1, client_order_id=name) for name in names))
         finally:
             os.kill(gateway.pid, signal.SIGCONT)
-        # The resumed gateway still has these orders in its input.
-        await until(lambda: venue.poll_events("session taken over by another gateway"))
+        # The resumed gateway still has these orders in its input. It may notice the takeover or the closed connection
+        # first, and logs a disconnect in either case.
+        venue.wait_for_events("disconnected", process=status_socket.stem, session=session)
         orders.append(await client.buy("ALFA", 1, 1, client_order_id="resumed"))
         assert {order.order_id for order in await client.list_orders()} == {order.order_id for order in orders}
         assert await client.cancel_all() == 21
@@ -301,7 +303,7 @@ async def test_orders_move_from_a_hung_gateway_to_another(tmp_path: Path) -> Non
     with running_venue(tmp_path / "data", config) as venue:
         venue.wait_until_healthy()
         await check_change_of_gateway(
-            venue, f"http://{venue.host}:{venue.http_port}", venue.data / "run" / "gateway-1.sock"
+            venue, f"http://{venue.host}:{venue.http_port}", "acme@monitor", venue.data / "run" / "gateway-1.sock"
         )
         with venue.paused("gateway-1", "gateway-2"):
             await until(lambda: "member API" in venue.reasons())
@@ -344,4 +346,4 @@ async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(
                 quote = await bolt.buy("GAMA", 1, 9)
             async with AsyncClient(first, "bolt") as bolt, aclosing(bolt.follow_events("start")) as events:
                 assert (await anext(it async for it in events if it.event == "canceled")).order_id == quote.order_id
-        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@monitor-3"))
+        await check_change_of_gateway(venue, second, "acme@monitor-3", find_gateway_of(venue, "acme@monitor-3"))
