@@ -131,7 +131,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     @property
     def _is_in_crowd(self) -> bool:
         peer, lane = self.share.peer, self.share.peer.lane
-        return len(peer.waiting) > _CROWD or (lane.port is not None and len(lane.waiting) > _CROWD)
+        is_anonymous = lane.port is not None
+        return len(peer.waiting) > _CROWD or (is_anonymous and len(lane.waiting) > _CROWD)
 
     def _peek(self, may_wait: bool) -> None:
         if self._is_opening or self._is_closing or not self._is_in_crowd:

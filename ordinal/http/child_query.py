@@ -73,7 +73,8 @@ _START_PERIOD_NS = 20 * SECOND_NS
 """The period in which a background runner may start one child per slot at normal priority.
 
 Further starts have a low priority. Otherwise anyone could keep a core busy with starts, by sending queries that time
-out. The period is shorter than any query's timeout, so a hung child is replaced at normal priority.
+out. The period is shorter than any query's timeout, so a start at low priority that times out is followed by a start
+at normal priority.
 """
 
 
@@ -106,6 +107,7 @@ class QueryRunner:
         self._load_code = load_code
         self._queue = FairQueue(slots)
         self._normal_starts = Allowance(slots, _START_PERIOD_NS, burst_ns=_START_PERIOD_NS * (slots - 1) // slots)
+        """Allows `slots` starts at once, and then `slots` in each period."""
         self._idle: dict[Process, asyncio.Task[None]] = {}
         """The idle children, least recently used first. Each has a task that kills it after QUERY_IDLE_S."""
 
@@ -174,7 +176,7 @@ class QueryRunner:
         return await self._start_child()
 
     async def _start_child(self) -> Process:
-        niceness = _BACKGROUND_NICENESS if self._is_background else 0
+        niceness = _BACKGROUND_NICENESS if self._is_background else os.getpriority(os.PRIO_PROCESS, 0)
         command = (sys.executable, "-P", "-m", __name__, str(self._config_path), str(niceness))
         environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
         child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, env=environment)
@@ -196,7 +198,7 @@ class QueryRunner:
 
 
 def _lower_priority(pid: int, niceness: int) -> None:
-    """Set a process's niceness. It never goes below our own niceness, because only root may do that."""
+    """Set a process's niceness, or the caller's niceness if that is higher, because only root may raise a priority."""
     os.setpriority(os.PRIO_PROCESS, pid, max(niceness, os.getpriority(os.PRIO_PROCESS, 0)))
 
 

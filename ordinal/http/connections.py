@@ -112,6 +112,7 @@ class HttpConnection(MeteredSocket):
         # Advance `arrived_s` only for input that has just arrived. Even then, keep it if pipelined requests are still
         # queued, because the new input must not make them look younger.
         if self._has_old_input:
+            # A read that fills the slice may have left some of the old input in the socket.
             self._has_old_input = nbytes == SLICE_BYTES and self.has_waiting_input()
         elif isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
             self.arrived_s = self.table.noticed_s
@@ -202,6 +203,7 @@ class _HttpProtocol(web.RequestHandler):
             auto_decompress=False,
         )
         self.connection = connection
+        # aiohttp has no option for the number of pipelined requests at which it pauses reading.
         self._max_msg_queue_size, self._msg_queue_resume_size = _QUEUED_REQUESTS, _QUEUED_REQUESTS - 1
         self._graces = 0
         self._bytes_without_progress = 0

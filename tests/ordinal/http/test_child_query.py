@@ -88,6 +88,18 @@ async def test_only_background_queries_have_a_low_priority(config: Path, runner:
     assert await QueryRunner(config, 600, is_background=True).run("ana", answer, "niceness") == max(10, os.nice(0))
 
 
+async def test_queries_of_staff_keep_a_raised_priority(runner: QueryRunner) -> None:
+    usual = os.nice(0)
+    try:
+        os.setpriority(os.PRIO_PROCESS, 0, -5)
+    except PermissionError:
+        pytest.skip("only root may raise a priority")
+    try:
+        assert await runner.run("ana", answer, "niceness") == -5
+    finally:
+        os.setpriority(os.PRIO_PROCESS, 0, usual)
+
+
 async def test_background_child_loads_its_code_at_normal_priority_unless_it_is_restarted_too_often(
     config: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
