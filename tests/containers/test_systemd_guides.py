@@ -160,7 +160,6 @@ def test_venue_is_backed_up_and_restored_under_the_unit(tmp_path: Path) -> None:
     ]
 
 
-@pytest.mark.soak
 def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(tmp_path: Path) -> None:
     storage, upgrade = Guide("docs/venue/storage.md"), Guide("docs/venue/upgrade.md")
     (key,), (add_disk,) = (storage.take("Add a second disk", language) for language in ("toml", "bash"))

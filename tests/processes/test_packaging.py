@@ -103,7 +103,7 @@ def build_sdist(source: Path) -> Path:
     return next(source.parent.glob("*.tar.gz"))
 
 
-@pytest.mark.parametrize("way", soak_after(1, ["zip", "sdist", "checkout", "image"]))
+@pytest.mark.parametrize("way", soak_after(2, ["zip", "sdist", "checkout", "image"]))
 def test_wheel_has_every_file(
     sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
 ) -> None:

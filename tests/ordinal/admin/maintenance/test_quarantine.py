@@ -177,7 +177,7 @@ async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: 
     ("killed", "why"),
     [
         (True, r"the output of position \d+ is already published and cannot change"),
-        pytest.param(False, r"a replica has already applied it and has a checkpoint at \d+", marks=pytest.mark.soak),
+        (False, r"a replica has already applied it and has a checkpoint at \d+"),
     ],
     ids=["killed", "stopped"],
 )
