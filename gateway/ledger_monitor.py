@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 
+from exchange.fairness.allowance import Allowance
 from exchange.records.ledger.names import TRANSACTIONS
 from exchange.records.partitions import CLEARING
 from exchange.records.trading.entities import Participant
@@ -12,7 +13,6 @@ from exchange.runtime.times import SECOND_NS, MonotonicNs
 from exchange.streams.api import LogError, StreamClient, StreamClientError
 from exchange.telemetry.log import logger
 from gateway.clock import instant
-from gateway.transport.allowance import Allowance
 from gateway.transport.intake import Intake
 
 _RETRY_S = 5

@@ -10,6 +10,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
+from exchange.fairness.turns import get_turns
 from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from exchange.hosting.engine import select_engine
 from exchange.hosting.process_config import GatewayEntry, ProcessConfig
@@ -65,7 +66,6 @@ from gateway.sessions.ports.registry import Application, SessionRegistry
 from gateway.transport.hop import serve_hop
 from gateway.transport.intake import Intake
 from gateway.transport.ledger_backpressure import LEDGER_CHECK_MS, LedgerBackpressure
-from gateway.transport.turns import get_turns
 from gateway.withdrawal import withdraw_while_congested
 
 _FIRST_HEARTBEAT_POLL_S = 0.01

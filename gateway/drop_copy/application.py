@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from exchange.fairness.allowance import BULK_COST
 from exchange.records.codec import encode
 from exchange.records.trading.entities import Session
 from exchange.records.trading.order_entry import (
@@ -53,7 +54,6 @@ from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.journal_reader import read_records
 from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import BULK_COST
 from gateway.transport.held_input import PauseReason
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}

@@ -5,6 +5,7 @@ import random
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
+from exchange.fairness.allowance import BYTES_PER_MESSAGE
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.conflating_queue import ConflatingQueue, find_heavy_clients
 from exchange.market_data.feed import MarketDataFeed
@@ -30,7 +31,6 @@ from gateway.sessions.acquirer import SessionProfile
 from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 MARKET_DATA_BEHIND_S = 5
 """The seconds for which a client may keep falling behind because it does not read fast enough.

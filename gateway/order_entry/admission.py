@@ -11,6 +11,7 @@ from collections.abc import Collection
 from enum import Enum, auto
 from typing import NamedTuple
 
+from exchange.fairness.allowance import Allowance
 from exchange.records.trading.entities import Session
 from exchange.records.trading.order_entry import OrderStreamPayload
 from exchange.records.trading.reject_reasons import RejectReason
@@ -21,7 +22,6 @@ from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_R
 from gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 from gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
 from gateway.sessions.delivery.stall_detector import StallDetector
-from gateway.transport.allowance import Allowance
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 ELECTION_TIMEOUT_S = 15

@@ -5,6 +5,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from exchange.fairness.allowance import BULK_COST
 from exchange.records.codec import encode
 from exchange.records.trading.order_entry import (
     HeldRequest,
@@ -53,7 +54,6 @@ from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.owned_session import LONGEST_QUEUE_S, OwnedSession
-from gateway.transport.allowance import BULK_COST
 from gateway.transport.held_input import PauseReason
 
 log = logger()

@@ -5,6 +5,7 @@ from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass, field
 
+from exchange.fairness.allowance import REJECT_COST
 from exchange.records.trading.entities import Session, find_token_name
 from exchange.records.trading.user_stream import user_stream
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
@@ -14,7 +15,6 @@ from gateway.messages.rejects import GatewayRejectReason
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.order_latency import MessageKey
 from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import REJECT_COST
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake

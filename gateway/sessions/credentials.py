@@ -14,6 +14,8 @@ from ipaddress import IPv6Address, ip_address, ip_network
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
+from exchange.fairness.eviction import site_of
+from exchange.fairness.failed_logons import FAILED_LOGONS_S, FailedLogons
 from exchange.records.codec import encode
 from exchange.records.partitions import SESSION
 from exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
@@ -23,8 +25,6 @@ from exchange.runtime.operating_system import set_thread_niceness
 from exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
 from gateway.messages.rejects import GatewayRejectReason
 from gateway.sessions.journal_reader import read_records
-from gateway.transport.eviction import site_of
-from gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """Hashes new passwords with 19 MiB and two passes, which a gateway can afford for each Logon.

@@ -27,6 +27,7 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
+from exchange.fairness.allowance import BULK_COST, REJECT_COST
 from exchange.runtime.pacer import Pacer
 from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 from exchange.telemetry.log import logger
@@ -58,7 +59,6 @@ from gateway.sessions.message_store import MessageStore
 from gateway.sessions.order_latency import LatencyTracker
 from gateway.sessions.rejected_reports import RejectClassifier
 from gateway.sessions.replayer import Replayer, batch_size
-from gateway.transport.allowance import BULK_COST, REJECT_COST
 from gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
 from gateway.transport.held_input import PauseReason
 

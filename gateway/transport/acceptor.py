@@ -9,6 +9,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
+from exchange.fairness.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from exchange.fairness.metered_socket import MeteredSocket
+from exchange.fairness.turns import Lane, get_turns
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import SECOND_NS
 from exchange.telemetry.status import RejectedLogon
@@ -18,11 +21,8 @@ from gateway.fix.session.events import LogonReceived
 from gateway.limits import GatewayLimits
 from gateway.message_log.writer import MessageLog
 from gateway.messages.rejects import GatewayRejectReason
-from gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
 from gateway.transport.fix_connection import ConnectionHandler, ConnectionOwner, FixConnection
-from gateway.transport.metered_socket import MeteredSocket
 from gateway.transport.reject_history import RejectHistory
-from gateway.transport.turns import Lane, get_turns
 
 
 class RejectedLogons:

@@ -34,6 +34,9 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
+from exchange.fairness.allowance import BYTES_PER_MESSAGE, Allowance
+from exchange.fairness.metered_socket import MeteredSocket
+from exchange.fairness.turns import Share
 from exchange.runtime.operating_system import count_unsent_bytes, is_host_answering, limit_unsent_bytes
 from exchange.runtime.reasons import kind_and_reason, location_of, reason_of
 from exchange.runtime.tasks import spawn
@@ -42,11 +45,8 @@ from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.limits import GatewayLimits
 from gateway.message_log.writer import ConnectionLog, MessageLog
-from gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
 from gateway.transport.held_input import HeldInput, PauseReason
 from gateway.transport.intake import FEW_REQUESTS_BYTES, Intake
-from gateway.transport.metered_socket import MeteredSocket
-from gateway.transport.turns import Share
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close.

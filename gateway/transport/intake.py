@@ -25,11 +25,11 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from exchange.fairness.turns import Lane, Turns
 from exchange.runtime.times import MILLISECOND_NS, MonotonicNs
 from exchange.streams.api import StreamSample
 from gateway.clock import instant
 from gateway.transport.ledger_backpressure import LedgerBackpressure
-from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
 """The smallest window, in requests. It is also the window of an idle partition.

@@ -26,9 +26,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.copying.free_space import check_free_space
+from exchange.copying.local_backup import copy_file, hash_file
 from exchange.hosting.engine import open_backup_history
-from exchange.hosting.free_space import check_free_space
-from exchange.hosting.local_storage import BINDING_STREAM, copy_file, hash_file
+from exchange.hosting.local_storage import BINDING_STREAM
 from exchange.hosting.process_config import STARTUP_STREAMS
 from exchange.records.partitions import COMMAND, STATE
 from exchange.records.positions import End, Position, Record

@@ -21,25 +21,27 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.copying.local_backup import (
+    compare_logs,
+    copy_file,
+    copy_logs,
+    create_file,
+    find_misleading_file,
+    hash_file,
+    sync_directories,
+    verify_logs,
+)
 from exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
 from exchange.hosting.last_backup import save_backup_time
 from exchange.hosting.local_storage import (
     LOSS_MARKERS,
     SEQUENCERS,
     NotApplicableError,
-    compare_logs,
-    copy_file,
-    copy_logs,
-    create_file,
     delete_log,
     find_log_directories,
-    find_misleading_file,
     has_log,
-    hash_file,
     mark_damaged_segments,
     save_accepted_losses,
-    sync_directories,
-    verify_logs,
 )
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
@@ -75,12 +77,7 @@ from ordinal.backup.chain import (
     audit_next_backup,
     check_files,
 )
-from ordinal.backup.directory import (
-    begin_backup,
-    complete_backup,
-    prepare_target,
-    remove_killed_backups,
-)
+from ordinal.backup.directory import begin_backup, complete_backup, prepare_target, remove_killed_backups
 from ordinal.backup.manifest import (
     AUDIT_FILE,
     CONFIG_DIR,
@@ -192,7 +189,7 @@ def _verify_logs(backup: Path, progress: Progress, reused: Container[Path] = ())
     """Check all but the `reused` files. Return the time of the last record, and whether all history is there."""
     if not has_saved_logs(backup):
         return verify_logs(backup, progress, reused)
-    from exchange.hosting.cluster_storage import verify_saved_logs
+    from exchange.copying.cluster_backup import verify_saved_logs
 
     return verify_saved_logs(backup, progress, reused)
 
@@ -282,7 +279,7 @@ def _check_data_dir(venue: Venue, data_dir: Path) -> None:
 
 
 def _check_cluster(venue: Venue, data_dir: Path) -> None:
-    from exchange.hosting.cluster_storage import list_partitions
+    from exchange.copying.cluster_backup import list_partitions
 
     try:
         partitions = asyncio.run(list_partitions(_find_cluster(venue, data_dir), OBSERVER))
@@ -406,7 +403,7 @@ def _compare_with_previous(
     try:
         if not has_saved_logs(backup):
             return compare_logs(backup, previous.directory, progress, reused)
-        from exchange.hosting.cluster_storage import compare_saved_logs
+        from exchange.copying.cluster_backup import compare_saved_logs
 
         compare_saved_logs(backup, previous.directory, previous.log, progress)
     except LogError as error:
@@ -422,7 +419,7 @@ def _locate_partition(venue: Venue, partition: str) -> str:
 def _save_cluster_logs(
     venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
 ) -> None:
-    from exchange.hosting.cluster_storage import save_logs
+    from exchange.copying.cluster_backup import save_logs
 
     @cache
     def find_input(partition: str, stream: str) -> str | None:
@@ -577,7 +574,7 @@ def _restore_cluster(
     attribution: Attribution,
     progress: Progress,
 ) -> None:
-    from exchange.hosting.cluster_storage import restore_logs
+    from exchange.copying.cluster_backup import restore_logs
 
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
     saved_venue = load_venue(backup / manifest.config, is_backup=True)

@@ -19,9 +19,10 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.copying.free_space import check_free_space, keep_free
+from exchange.copying.local_backup import create_file, hash_file, sync_directories
 from exchange.hosting.engine import SAVED_LOGS
-from exchange.hosting.free_space import check_free_space, keep_free
-from exchange.hosting.local_storage import SEQUENCERS, create_file, hash_file, sync_directories
+from exchange.hosting.local_storage import SEQUENCERS
 from exchange.runtime.files import find_paths, make_directory, path_exists, sync_directory, sync_file
 from exchange.runtime.reasons import is_temporary, system_reason_of
 from exchange.streams.limits import StreamLimits

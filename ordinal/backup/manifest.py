@@ -9,8 +9,9 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.copying.local_backup import hash_file
 from exchange.hosting.engine import SAVED_LOGS
-from exchange.hosting.local_storage import SEQUENCERS, hash_file
+from exchange.hosting.local_storage import SEQUENCERS
 from exchange.runtime.files import find_in_tree, find_paths, is_directory, is_regular_file, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.times import UtcNs

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from exchange.hosting.free_space import check_free_space, keep_free
-from exchange.hosting.log_mover import LogMover, NotPrefixError
+from exchange.copying.free_space import check_free_space, keep_free
+from exchange.copying.log_mover import LogMover, NotPrefixError
 from exchange.hosting.pending_commands import PendingCommands
 from exchange.records.positions import End
 from exchange.runtime.files import path_exists

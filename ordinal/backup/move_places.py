@@ -4,7 +4,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from exchange.hosting.local_move import LocalCopy, LocalSource, SequencerPlace
+from exchange.copying.local_move import LocalCopy, LocalSource, SequencerPlace
 from exchange.hosting.process_config import INDEXER
 from exchange.hosting.second_disk import is_same_disk
 from exchange.record_text import printable
@@ -27,7 +27,7 @@ def open_source(old: Deployment) -> LogSource:
     """Return the logs that a venue leaves. Nothing is read yet."""
     if old.venue.jetstream is None:
         return LocalSource(old.data_dir, _list_sequencers(old))
-    from exchange.hosting.cluster_move import ClusterSource
+    from exchange.copying.cluster_move import ClusterSource
 
     indexer = old.venue.processes_running(INDEXER)[0].name
     return ClusterSource(_find_address(old, indexer), indexer)
@@ -38,7 +38,7 @@ def open_copy(new: Deployment) -> LogCopy:
     limits = new.venue.limits.select(StreamLimits)
     if new.venue.jetstream is None:
         return LocalCopy(new.data_dir, _list_sequencers(new), limits, new.venue.id, time.time_ns())
-    from exchange.hosting.cluster_move import ClusterCopy
+    from exchange.copying.cluster_move import ClusterCopy
 
     return ClusterCopy(_find_address(new, RESTORER), RESTORER, limits.record_bytes)
 

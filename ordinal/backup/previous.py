@@ -14,8 +14,8 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.copying.free_space import keep_free
 from exchange.hosting.engine import has_saved_logs, open_backup_history
-from exchange.hosting.free_space import keep_free
 from exchange.hosting.last_backup import load_backup_time
 from exchange.hosting.local_storage import has_pending_loss, has_same_origin
 from exchange.record_text import time_text

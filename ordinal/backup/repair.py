@@ -15,8 +15,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.copying.local_backup import create_file, hash_file
 from exchange.hosting.engine import open_backup_history
-from exchange.hosting.local_storage import create_file, hash_file, salvage_log_file
+from exchange.hosting.local_storage import salvage_log_file
 from exchange.runtime.files import find_paths, path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import LogError, Progress

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from exchange.hosting.local_storage import find_misleading_file
+from exchange.copying.local_backup import find_misleading_file
 from exchange.records.positions import End
 from exchange.runtime.files import is_directory
 from exchange.runtime.operating_system import count_usable_cpus

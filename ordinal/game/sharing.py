@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv6Address
 
-from gateway.transport.eviction import site_of
+from exchange.fairness.eviction import site_of
 from ordinal.game.messages import SharedAddress
 
 ADDRESSES_PER_PLAYER = 8

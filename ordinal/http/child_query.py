@@ -31,6 +31,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from exchange.fairness.allowance import Allowance
 from exchange.hosting.engine import select_engine
 from exchange.hosting.process_config import ProcessConfig, load_process_config
 from exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
@@ -40,7 +41,6 @@ from exchange.runtime.tasks import spawn
 from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 from exchange.streams.api import LogError
 from exchange.telemetry.log import logger, set_up_logging
-from gateway.transport.allowance import Allowance
 from ordinal.api.errors import ApiError
 
 log = logger()

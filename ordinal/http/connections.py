@@ -1,6 +1,6 @@
 """The connections of an HTTP port: who is charged for their CPU time, and which is evicted when the port is full.
 
-Clients share the event loop by the CPU time that they use (decision 172, `gateway/transport/turns.py`). A connection's
+Clients share the event loop by the CPU time that they use (decision 172, `exchange/fairness/turns.py`). A connection's
 time is charged to its address at first. For a request with a valid token, it is charged to the token's participant, or
 to the token itself if that has no participant.
 """
@@ -20,13 +20,13 @@ from aiohttp.http import HttpProcessingError
 from aiohttp.log import ws_logger
 from aiohttp.web_protocol import _ErrInfo
 
+from exchange.fairness.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from exchange.fairness.metered_socket import SLICE_BYTES, MeteredSocket
+from exchange.fairness.turns import Lane, Peer, Share, get_turns
 from exchange.records.trading.entities import Token
 from exchange.runtime.garbage_collection import drop_traceback
 from exchange.runtime.operating_system import limit_unsent_bytes
 from exchange.runtime.times import MonotonicSeconds
-from gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
-from gateway.transport.metered_socket import SLICE_BYTES, MeteredSocket
-from gateway.transport.turns import Lane, Peer, Share, get_turns
 from ordinal.api.errors import ApiError
 from ordinal.http.disconnects import Disconnect, Disconnects
 from ordinal.http.limits import ListenerLimits

@@ -3,9 +3,9 @@
 import time
 from enum import Enum
 
+from exchange.fairness.allowance import Allowance
 from exchange.runtime.times import MonotonicNs
 from exchange.telemetry.log import logger
-from gateway.transport.allowance import Allowance
 
 _LINE_NS = 10_000_000_000
 _BURST_LINES = 5

@@ -15,20 +15,14 @@ from typing import Any
 
 from aiohttp import web
 
+from exchange.fairness.turns import get_turns
 from exchange.runtime.garbage_collection import PostponedCollection
 from exchange.runtime.operating_system import set_send_timeout, unix_address
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import log_failure, spawn
 from exchange.runtime.times import MonotonicNs
 from exchange.telemetry.log import logger
-from gateway.transport.turns import get_turns
-from ordinal.http.connections import (
-    IS_INVITED,
-    ConnectionTable,
-    HttpConnection,
-    get_connection,
-    renew_connection,
-)
+from ordinal.http.connections import IS_INVITED, ConnectionTable, HttpConnection, get_connection, renew_connection
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.proxies import FORWARDED_FOR, NO_PROXIES, Mistake, Proxies

@@ -17,9 +17,9 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
+from exchange.fairness.eviction import site_of
+from exchange.fairness.failed_logons import FAILED_LOGONS_S, FailedLogons
 from exchange.runtime.times import MonotonicSeconds
-from gateway.transport.eviction import site_of
-from gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 from ordinal.api.errors import ApiError
 from ordinal.http.disconnects import LimitedLog
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token

@@ -14,7 +14,7 @@ from exchange.streams.local.storage.disk import Disk
 from ordinal.cli.app import run_command
 
 _CONTEXT = multiprocessing.get_context("forkserver")
-_CONTEXT.set_forkserver_preload([__name__, "exchange.hosting.cluster_move"])
+_CONTEXT.set_forkserver_preload([__name__, "exchange.copying.cluster_move"])
 
 
 def _move_until_new_step(arguments: list[str], steps_file: Path) -> None:

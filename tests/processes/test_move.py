@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.cluster_storage import connect
+from exchange.copying.cluster_backup import connect
 from exchange.streams.api import LogError
 from exchange.streams.jetstream.log_reader import NatsLogReader
 from exchange.streams.moving import CopyTakenError

@@ -29,6 +29,7 @@ from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, enco
 from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
 from exchange.decoding.decoder import Part
 from exchange.decoding.driver import DecoderDriver
+from exchange.fairness import turns
 from exchange.hosting import (
     clock_driver,
     engine,
@@ -53,7 +54,7 @@ from exchange.streams.certificate import Certificate
 from exchange.streams.local.client import LocalClient
 from exchange.telemetry.status import SequencerStatus
 from exchange.telemetry.status_socket import StatusProtocol
-from gateway.transport import intake, ledger_backpressure, turns
+from gateway.transport import intake, ledger_backpressure
 from ordinal.admin import operator_peer
 from ordinal.admin.controls import halts
 from ordinal.admin.maintenance import clock

@@ -71,6 +71,6 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
         "exchange.runtime.installation",
         "exchange.runtime.output",
         "exchange.streams.jetstream",
-        "gateway.transport.turns",
+        "exchange.fairness.turns",
     )
     assert {name for name in found if not within(name, *not_simulated)} == CLOCK_READERS

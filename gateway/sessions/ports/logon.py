@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from exchange.fairness.allowance import BULK_COST
 from exchange.records.trading.entities import Session, find_token_name, name_token_session
 from exchange.runtime.times import SECOND_NS, Instant, MonotonicNs
 from exchange.streams.api import ClaimRejectedError
@@ -31,7 +32,6 @@ from gateway.sessions.credentials import (
 from gateway.sessions.journal import JournalState
 from gateway.sessions.ports.registry import SessionRegistry
 from gateway.transport.acceptor import RejectedLogons
-from gateway.transport.allowance import BULK_COST
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
 from gateway.transport.reject_history import RejectHistory

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Protocol
 
+from exchange.fairness.allowance import Allowance
 from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading.entities import Session
 from exchange.runtime.tasks import log_failure, spawn
@@ -21,7 +22,6 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.journal import LOSS_NOTICE, Resets
 from gateway.sessions.owned_session import OwnedSession
-from gateway.transport.allowance import Allowance
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake

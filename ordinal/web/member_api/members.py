@@ -7,13 +7,13 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from exchange.fairness.allowance import Allowance
 from exchange.records.trading.entities import Token, name_token_session
 from exchange.runtime.reasons import kind_and_reason
 from exchange.runtime.tasks import log_failure, spawn, watch
 from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 from exchange.streams.api import StreamClient, is_unexpected
 from exchange.telemetry.log import logger
-from gateway.transport.allowance import Allowance
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import MemberIdentity
 from ordinal.config.venue import Venue

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple, cast
 
+from exchange.fairness.turns import Share, get_turns
 from exchange.record_text import printable
 from exchange.records.trading import trade_tape as tape
 from exchange.runtime.reasons import reason_of
@@ -20,7 +21,6 @@ from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
 from gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from gateway.transport.tunnel import Tunnel
-from gateway.transport.turns import Share, get_turns
 from ordinal.api.errors import ApiError
 from ordinal.web.member_api.gateways import Gateways
 from ordinal.web.member_api.reject_texts import translate

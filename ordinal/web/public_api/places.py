@@ -11,7 +11,7 @@ That owner loses its newest connection. If it lost its oldest, an attacker could
 under another name, and so drive out the viewers that were at that address first.
 """
 
-from gateway.transport.eviction import ConnectionsByAddress
+from exchange.fairness.eviction import ConnectionsByAddress
 from ordinal.api.errors import ApiError
 
 KEPT_WEBSOCKETS = 8

@@ -16,6 +16,7 @@ from aiohttp import WSCloseCode, web
 from msgspec import Meta
 from msgspec.structs import replace
 
+from exchange.fairness.eviction import site_of
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.conflating_queue import ConflatingQueue
 from exchange.market_data.summary import find_period
@@ -24,7 +25,6 @@ from exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from exchange.records.trading.entities import Token
 from exchange.runtime.pacer import Pacer
 from exchange.runtime.times import MonotonicNs
-from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Depth, Interval, Settled, Symbol

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.fairness.eviction import site_of
 from exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
 from exchange.market_data.conflating_queue import find_heavy_clients
 from exchange.market_data.state import FULL_DEPTH
@@ -20,7 +21,6 @@ from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import time_text
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import UtcNs
-from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.web.public_api.presenter import InstrumentPresenter, MarketPresenter

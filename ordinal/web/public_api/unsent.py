@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from gateway.transport.eviction import site_of
+from exchange.fairness.eviction import site_of
 
 _Drop = Callable[[], None]
 

@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
+from exchange.fairness.eviction import site_of
+from exchange.fairness.turns import Share
 from exchange.market_data.state import FULL_DEPTH
 from exchange.runtime.fair_queue import FairQueue
-from gateway.transport.eviction import site_of
-from gateway.transport.turns import Share
 from ordinal.web.public_api.presenter import SLICE_LEVELS, MarketPresenter, Step
 
 

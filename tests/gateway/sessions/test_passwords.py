@@ -5,11 +5,11 @@ from contextlib import closing
 
 import pytest
 
+from exchange.fairness import failed_logons
+from exchange.fairness.failed_logons import FailedLogons
 from exchange.records.platform.passwords import decode_password
 from gateway.sessions import credentials
 from gateway.sessions.credentials import Authenticator, Passwords, hashed_password
-from gateway.transport import failed_logons
-from gateway.transport.failed_logons import FailedLogons
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PASSWORD_HASH, Venue, venue
 from tests.kit.macos import needs_linux

@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from exchange.fairness.turns import Turns
 from exchange.records.codec import encode
 from exchange.records.trading.operator_commands import SessionReset
 from gateway.clock import instant
@@ -12,7 +13,6 @@ from gateway.order_entry.admission import CutOffDetector
 from gateway.sessions.handler import ConnectionEnd
 from gateway.transport.intake import Intake
 from gateway.transport.ledger_backpressure import LedgerBackpressure
-from gateway.transport.turns import Turns
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from exchange.hosting import local_storage
+from exchange.copying import local_backup
 from exchange.hosting.engine import open_local_history
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.replication.repair import load_accepted_loss, open_own_log
@@ -241,9 +241,9 @@ async def test_archives_are_copied(tmp_path: Path, history: str) -> None:
     data, copy = tmp_path / "data", tmp_path / "copy"
     await sealed_log.write(data)
     await sealed_log.retain(data, history, sealed_log.SEALED)
-    local_storage.copy_logs(data, copy, lambda: 0)
+    local_backup.copy_logs(data, copy, lambda: 0)
     assert sealed_log.files(copy) == sealed_log.files(data)
-    assert local_storage.verify_logs(copy)[1] == (history == ARCHIVE)
+    assert local_backup.verify_logs(copy)[1] == (history == ARCHIVE)
 
 
 async def test_several_logs_are_cut_at_one_time(tmp_path: Path) -> None:
@@ -264,5 +264,5 @@ async def test_several_logs_are_cut_at_one_time(tmp_path: Path) -> None:
         shutil.copytree(later / "log", data / "log", dirs_exist_ok=True)
         return 3_000
 
-    local_storage.copy_logs(data, copy, append_while_reading_the_clock)
+    local_backup.copy_logs(data, copy, append_while_reading_the_clock)
     assert (tape_of(copy), tape_of(copy / "sequencers/two")) == ([b"loaded", b"before the cut"], [b"loaded"])

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.local_storage import find_unaccepted_damage, hash_file
+from exchange.copying.local_backup import hash_file
+from exchange.hosting.local_storage import find_unaccepted_damage
 from exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.backup.manifest import hash_files
 from tests.ordinal.backup.days import apply_retention, run_day

@@ -16,8 +16,8 @@ import structlog
 import trustme
 from aiohttp import web
 
+from exchange.fairness.turns import Lane, Share, get_turns
 from exchange.records.trading.entities import Token
-from gateway.transport.turns import Lane, Share, get_turns
 from ordinal.http.connections import HttpConnection, MeteredWebSocket, get_connection, get_share
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
@@ -56,8 +56,8 @@ class WorkClock:
 
 @pytest.fixture(autouse=True)
 def use_work_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gateway.transport.turns.time", WorkClock)
-    monkeypatch.setattr("gateway.transport.turns._PREEMPTION_NS", 0)
+    monkeypatch.setattr("exchange.fairness.turns.time", WorkClock)
+    monkeypatch.setattr("exchange.fairness.turns._PREEMPTION_NS", 0)
 
 
 @dataclass

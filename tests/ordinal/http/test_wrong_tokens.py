@@ -8,8 +8,8 @@ import aiohttp
 import pytest
 from structlog.testing import capture_logs
 
+from exchange.fairness import failed_logons
 from exchange.records.trading.entities import Token
-from gateway.transport import failed_logons
 from ordinal.api.schemas import Request
 from ordinal.http import wrong_tokens
 from ordinal.http.application import Defences, TokenGuard, create_application

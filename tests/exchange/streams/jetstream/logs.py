@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from exchange.hosting.cluster_storage import restore_logs, save_logs
+from exchange.copying.cluster_backup import restore_logs, save_logs
 from exchange.records.codec import encode
 from exchange.records.platform.checkpoints import Checkpoint
 from exchange.records.platform.epochs import LossAccepted

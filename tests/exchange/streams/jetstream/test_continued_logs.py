@@ -6,7 +6,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
+from exchange.copying.cluster_backup import compare_saved_logs, verify_saved_logs
 from exchange.hosting.engine import open_saved_history
 from exchange.records.positions import Position
 from exchange.streams.api import LogChangedError, LogError, ignore_progress

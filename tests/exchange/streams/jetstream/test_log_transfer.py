@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
+from exchange.copying.cluster_backup import compare_saved_logs, verify_saved_logs
 from exchange.hosting.engine import open_saved_history
 from exchange.hosting.local_storage import NotApplicableError
 from exchange.records.platform.epochs import decode_records_lost

@@ -13,7 +13,7 @@ import pytest
 import zstandard
 from nats.aio.msg import Msg
 
-from exchange.hosting.cluster_storage import verify_saved_logs
+from exchange.copying.cluster_backup import verify_saved_logs
 from exchange.hosting.engine import open_saved_history
 from exchange.records.positions import Position, Record, StreamEnd, StreamPosition
 from exchange.records.trading import plans

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from exchange.hosting.local_storage import find_misleading_file
+from exchange.copying.local_backup import find_misleading_file
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.api import DURABLE, LogError
 from exchange.streams.limits import StreamLimits

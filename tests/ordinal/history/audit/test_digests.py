@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from exchange.copying.local_backup import verify_logs
 from exchange.hosting.engine import open_local_history
-from exchange.hosting.local_storage import verify_logs
 from exchange.records.codec import encode
 from exchange.records.trading import trade_tape
 from exchange.records.trading.order_entry import Side

@@ -6,8 +6,8 @@ from typing import get_args
 
 import pytest
 
+from exchange.copying.local_backup import copy_logs
 from exchange.hosting.engine import open_local_history
-from exchange.hosting.local_storage import copy_logs
 from exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
 from tests.kit.records import amend_trade, calendar_set
 from tests.ordinal.history.audit.outsider import READER, run_reader, select_lines

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import astuple
 
+from exchange.fairness.turns import Share, get_turns
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.state import DisplayedLevel, MarketState
 from exchange.market_data.updates import apply_records
@@ -30,7 +31,6 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted
 from exchange.records.trading.terms import Terms
 from exchange.reference.venue_state import VenueState
-from gateway.transport.turns import Share, get_turns
 from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
 from ordinal.web.public_api.presenter import MarketPresenter, present_phase
 from ordinal.web.public_api.ranges import PageQuery, Place, present_latest_candles

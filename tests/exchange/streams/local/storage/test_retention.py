@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from exchange.hosting.local_storage import verify_logs
+from exchange.copying.local_backup import verify_logs
 from exchange.records.positions import Position
 from exchange.streams.access import Access
 from exchange.streams.api import COMMITTED_1, HistoryRemovedError, LogError

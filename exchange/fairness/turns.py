@@ -31,10 +31,10 @@ from functools import partial
 from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
+from exchange.fairness.allowance import Allowance
 from exchange.runtime.garbage_collection import PostponedCollection
 from exchange.runtime.times import SECOND_NS, MonotonicNs
 from exchange.telemetry.log import logger
-from gateway.transport.allowance import Allowance
 
 ANONYMOUS_PERCENT = 50
 """The share of the loop's time that the unauthenticated peers of one port may use together."""

@@ -10,8 +10,9 @@ from contextlib import asynccontextmanager
 from functools import cache, partial
 from pathlib import Path
 
+from exchange.copying.local_backup import create_file
 from exchange.hosting.engine import SAVED_LOGS
-from exchange.hosting.local_storage import NotApplicableError, create_file
+from exchange.hosting.local_storage import NotApplicableError
 from exchange.records.codec import Payload, encode
 from exchange.records.partitions import COMMAND, has_consumers
 from exchange.records.platform import epochs

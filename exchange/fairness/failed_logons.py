@@ -2,8 +2,8 @@
 
 from collections import Counter
 
+from exchange.fairness.eviction import site_of
 from exchange.runtime.times import MonotonicSeconds
-from gateway.transport.eviction import site_of
 
 FAILED_LOGONS_S = 60
 """The interval, in seconds, at which all counts of wrong passwords start again from zero.

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 
-from exchange.hosting.cluster_storage import WAIT_S, connect
+from exchange.copying.cluster_backup import WAIT_S, connect
 from exchange.records.partitions import COMMAND
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import LogTimeNs

@@ -16,11 +16,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, cast
 
+from exchange.fairness.turns import Peer, Share
 from exchange.runtime.operating_system import count_unsent_bytes, has_hung_up
 from exchange.runtime.reasons import kind_and_reason, location_of, reason_of
 from exchange.runtime.tasks import log_failure, spawn
 from exchange.telemetry.log import logger
-from gateway.transport.turns import Peer, Share
 
 SLICE_BYTES = 4_096
 """The most bytes of input that are processed in one turn.

@@ -2,9 +2,9 @@
 
 import pytest
 
+from exchange.fairness.allowance import Allowance
 from exchange.records.codec import encode
 from exchange.records.trading.reference_data import LimitSet
-from gateway.transport.allowance import Allowance
 from tests.kit.fix_client import utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue
 from tests.kit.waiting import until
