@@ -12,6 +12,7 @@ RELEASE_1_2_0 = "4d864737fd5adc03e858a6b29abc005bb01283ad"
 RELEASE_1_3_0 = "8b866f339485b77abb766c13881f6956eb63747d"
 RELEASE_1_4_0 = "02f2f3ed9183c82ab43c48cfb3db9de8cd655855"
 RELEASE_1_5_0 = "ac1f1be95fcb1048142e52e31720df915c6182d3"
+RELEASE_2_0_0 = "62f3034bf7cb055e02a0e6cbb8f1ace87077487b"
 
 
 def extract_release(commit: str, directory: Path) -> None:
