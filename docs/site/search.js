@@ -13,7 +13,7 @@ const STOP_WORDS = new Set(
 );
 
 // What a newcomer may type, and the term that the headings use. Both are searched for. The entries apply in turn.
-// Put a term of the field in the pages first (tests/tidy/test_search_terms.py), and here only if it still ranks badly.
+// Put a term of the field in the pages first, and here only if it still ranks badly.
 const TERMS = [
   [/\b(api|access) keys?\b/, "token"],
   [/\b(user|customer)s?\b(?! (partition|stream))/, "member"],
