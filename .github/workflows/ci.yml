@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          fetch-depth: 0  # the upgrade test runs release 1.0.0 from the history
+          fetch-depth: 0  # the upgrade test runs the previous release from the history
       - uses: actions/setup-node@v4
         with:
           node-version: "26"

@@ -23,9 +23,8 @@ from tests.kit.fix_client import FixClient, values
 from tests.kit.nats_cluster import TLS, write_certificates
 from tests.kit.operations import administer, edit_config
 from tests.kit.program import ordinal
-from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
 from tests.kit.running_venue import RunningVenue, call, running_venue
-from tests.kit.waiting import wait_for, wait_until
+from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -170,32 +169,3 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))
         assert code == 0, output
         check_shared_file_is_repaired(venue, tmp_path / "next")
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("commit", [RELEASE_1_0_0, RELEASE_1_1_0], ids=["1.0", "1.1"])
-def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, commit: str) -> None:
-    (old := tmp_path / "release").mkdir()
-    extract_release(commit, old)
-    config, data, backup = old / "config/cluster.toml", tmp_path / "data", tmp_path / "backup"
-    edit_config(config, DISTANT_DAY_END)
-    with running_venue(data, config, old) as venue:
-        acme = asyncio.run(back_up_while_trading(venue, backup))
-    edit_config(config, append="\n[jetstream]\ngeneration = 1\n")
-    refused = ordinal("run-cluster", str(config), "--data", str(data), sources=old)
-    assert (refused.returncode, "jetstream.generation" in refused.stderr) == (2, True), refused.stderr
-    with RunningVenue(data, config) as venue:
-        restore(venue, backup)
-        code, output = run(venue, "process", "operator")
-        assert code == 0, output
-        # No matcher ran before that activation, so the gateways reject orders until they see its first tick.
-        wait_for(lambda: list_processes(venue, "gate closed") - list_processes(venue, "gate open"), set())
-        asyncio.run(trade_after_restore(venue, acme))
-        venue.wait_until_healthy()
-        code, output = run(venue, "audit")
-        assert code == 0, output
-
-
-def list_processes(venue: RunningVenue, event: str) -> set[str]:
-    """Return the processes that have logged an event. A gateway logs "gate closed" again when the stalls change."""
-    return {line["process"] for line in venue.poll_events(event)}

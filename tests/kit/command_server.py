@@ -138,10 +138,7 @@ def redirect_failed_starts(directory: Path) -> None:
 
     Only a later start with the same data directory removes such a file, so each run of the tests would leave dozens.
     """
-    try:
-        failed_start = importlib.import_module("ordinal.monitor.failed_start")
-    except ModuleNotFoundError:  # releases 1.x keep no such errors
-        return
+    failed_start = importlib.import_module("ordinal.monitor.failed_start")
     locate_spare = failed_start._locate_spare
 
     def locate_redirected(data_dir: Path, user: int) -> Path:
@@ -210,13 +207,11 @@ def _serve(requests: socket.socket, failed_starts: Path) -> None:
     sys.path.pop()
     forked_venue.import_services()
     for module in _PRELOADED:
-        forked_venue.import_from_any_release(module)
+        importlib.import_module(module)
     redirect_failed_starts(failed_starts)
-    with suppress(ModuleNotFoundError):  # releases 1.x cannot move
-        # At the lowest priority, `move --prepare` would miss its deadline whenever other tests keep both cores busy.
-        importlib.import_module("ordinal.backup.move")._NICENESS = 0
-    with suppress(AttributeError):  # release 1.0 builds the parser for each command
-        sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
+    # At the lowest priority, `move --prepare` would miss its deadline whenever other tests keep both cores busy.
+    importlib.import_module("ordinal.backup.move")._NICENESS = 0
+    sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
     console_script = importlib.import_module("ordinal.cli.console_script")
     gc.freeze()
     gc.enable()

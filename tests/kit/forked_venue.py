@@ -16,8 +16,7 @@ import runpy
 import signal
 import subprocess
 import sys
-from importlib.util import find_spec
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any, TextIO
 
 _SPARES = 16
@@ -61,16 +60,10 @@ class Spare:
         self.send_signal(signal.SIGKILL)
 
 
-def import_from_any_release(module: str) -> ModuleType:
-    """Import a module by its present name. Releases 1.x have the core inside the package `ordinal`."""
-    is_nested = module.startswith(("exchange.", "gateway.")) and find_spec("ordinal.exchange") is not None
-    return importlib.import_module(f"ordinal.{module}" if is_nested else module)
-
-
 def import_services() -> None:
     """Import what the processes of a venue need, in this release or an earlier one."""
     for module in (*_PRELOADED, *importlib.import_module("ordinal.supervisor.host")._BODIES.values()):
-        import_from_any_release(module)
+        importlib.import_module(module)
 
 
 def run_supervisor() -> None:
@@ -118,7 +111,7 @@ def _run_spare(reader: int) -> None:
     if discards_stdout:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     if sys.argv[0] == _COMMAND_LINE:  # a node of `run-cluster`, which is a supervisor itself
-        import_from_any_release("exchange.hosting.termination").exit_with_supervisor()
+        importlib.import_module("exchange.hosting.termination").exit_with_supervisor()
         run_supervisor()
     sys.modules.pop(sys.argv[0], None)  # runpy warns about a module that has been imported
     runpy.run_module(sys.argv[0], run_name="__main__")

@@ -8,7 +8,6 @@ import pytest
 
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.program import ORDINAL
-from tests.kit.releases import RELEASE_1_2_0, extract_release
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
@@ -44,9 +43,9 @@ def run_slow(venue: RunningVenue, command: str, *arguments: str) -> str:
     return subprocess.check_output([ORDINAL, command, venue.config, *arguments, *options], text=True, timeout=600)
 
 
-def send_news(venue: RunningVenue, *options: str, sources: Path | None = None) -> bool:
+def send_news(venue: RunningVenue, *options: str) -> bool:
     """Publish an item, and return whether it was delivered while the command waited."""
-    done = venue.run("admin", "news", "Hello", *options, "--port-base", str(venue.port_base), sources=sources)
+    done = venue.run("admin", "news", "Hello", *options, "--port-base", str(venue.port_base))
     assert done.returncode == 0 or "published, but" in done.stderr, done.stderr
     return done.returncode == 0
 
@@ -58,12 +57,10 @@ async def trade(venue: RunningVenue, cl_ord_id: str) -> None:
     await buyer.until("|39=2|")
 
 
-def check_restart(data: Path, config: Path, members: int, *, upgrades_cluster: bool = False) -> None:
+def check_restart(data: Path, config: Path, members: int) -> None:
     """Check that the venue opens and trades, and that the last member's news continues where it was."""
     with RunningVenue(data, config) as venue:
         venue.wait_for_banner(timeout_s=300)  # the usual deadline is for a venue with hardly any state
-        if upgrades_cluster:
-            run_slow(venue, "process", "operator")
         venue.wait_until_healthy()
         send_news(venue, "--to", f"M{members - 1:031}")
         wait_until(lambda: send_news(venue, "--to", f"M{members - 2:031}"))  # earlier news may still be on its way
@@ -83,16 +80,3 @@ def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine:
         asyncio.run(trade(venue, "BEFORE"))
     check_restart(data, config, 10_000)
     venue.assert_no_role_failed()
-
-
-@pytest.mark.parametrize("engine", ["local", "jetstream"])
-def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: str) -> None:
-    (old_release := tmp_path / "release").mkdir()
-    extract_release(RELEASE_1_2_0, old_release)
-    config, data = write_config(tmp_path, engine, 3_000), tmp_path / "data"
-    with running_venue(data, config, old_release) as venue:
-        send_news(venue, sources=old_release)
-        # A cluster may already flood NATS with resends. Then the command times out, and so does the checkpoint.
-        venue.run(*SETTLE, "--port-base", str(venue.port_base), sources=old_release)
-        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text() or venue.poll_events("checkpoint failed"))
-    check_restart(data, config, 3_000, upgrades_cluster=engine == "jetstream")

@@ -1,6 +1,5 @@
 """Moves a venue between one host and a cluster, with real members, and through every interruption."""
 
-import shutil
 import signal
 from contextlib import ExitStack
 from functools import partial
@@ -24,14 +23,13 @@ from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.member_client import add_token, build_order, open_member
 from tests.kit.moves import Place, choose_place, list_move_arguments, move, try_move
 from tests.kit.postgres import PostgresServer
-from tests.kit.releases import RELEASE_1_3_0, RELEASE_1_5_0, extract_release
 from tests.kit.running_venue import RunningVenue, call
 from tests.kit.stock_quickfix import StockClient
 from tests.kit.waiting import until, wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.processes.killed_moves import kill_at_each_step
-from tests.processes.old_venues import CONTRACT, fill, rest, write_config
+from tests.processes.orders import CONTRACT, fill, rest
 
 pytestmark = pytest.mark.long
 
@@ -255,28 +253,6 @@ async def test_a_crashed_venue_moves_with_its_pending_kill_switch_and_skips_sequ
         assert "KILL" in await rest(await venue.logged_on("CRUX-1"), "KILLED", "buy 1 ALFA 1.00")
 
 
-def test_release_1_5_refuses_the_old_log_and_its_second_disk(tmp_path: Path) -> None:
-    release = tmp_path / "release"
-    release.mkdir()
-    extract_release(RELEASE_1_5_0, release)
-    first = create_venue(tmp_path, add_second_disk(tmp_path), layout="single")
-    with RunningVenue(first.data, first.config, release) as venue:
-        venue.wait_for_banner()
-    last = first.as_host("last")
-    move(first, last)
-    moved = {path: path.read_bytes() for path in last.data.glob("log/segment-*")}
-    assert "block format version 2" in last.run("run", "--port-base", str(last.port_base), sources=release).stderr
-    assert {path: path.read_bytes() for path in last.data.glob("log/segment-*")} == moved
-    refused = first.run("run", "--port-base", str(first.port_base), sources=release)
-    assert "segment-0-venue-has-moved.log" in refused.stderr
-    assert first.run("backup", str(tmp_path / "backup"), sources=release).returncode == 1
-    shutil.rmtree(first.data / "log")  # as if the first disk were lost, and recovered from the second
-    (first.data / "has-run").unlink()
-    assert first.run("admin", "fill-disk", sources=release).returncode == 0
-    refused = first.run("run", "--port-base", str(first.port_base), sources=release)
-    assert "first-copy/log/segment-0-venue-has-moved.log" in refused.stderr
-
-
 def wait_until_overtaken(place: Place) -> None:
     """Wait until retention has removed all that the venue has now."""
     end = place.read().partitions["sym-2"].end
@@ -306,22 +282,6 @@ async def test_a_venue_moves_on_and_on_while_retention_removes_its_history(tmp_p
                 servers.enter_context(old.running_servers())
             move(old, new)
     with places[-1].running() as venue:
-        await check_offer_trades(venue, await venue.logged_on_again(acme))
-        venue.wait_until_healthy()
-
-
-async def test_the_log_of_an_earlier_release_opens_on_a_cluster_with_the_installed_decoders(tmp_path: Path) -> None:
-    release = tmp_path / "release"
-    release.mkdir()
-    extract_release(RELEASE_1_3_0, release)
-    first = choose_place(write_config(release, tmp_path), tmp_path / "first")
-    with RunningVenue(first.data, first.config, release, port_base=first.port_base) as venue:
-        venue.wait_for_banner()
-        acme = await trade(venue)
-    cluster = first.as_cluster("cluster", nodes=1)
-    with cluster.running_servers():
-        move(first, cluster)
-    with cluster.running() as venue:
         await check_offer_trades(venue, await venue.logged_on_again(acme))
         venue.wait_until_healthy()
 

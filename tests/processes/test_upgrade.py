@@ -1,6 +1,6 @@
-"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/rolling-upgrade.md.
+"""Upgrades a venue that the previous release itself runs, with the commands of docs/venue/rolling-upgrade.md.
 
-The tests take the releases from the git history. They upgrade 1.5.0 during trading, and every release with a stop.
+The tests take that release from the git history. tests/golden/releases/ opens the data of all earlier ones.
 """
 
 import os
@@ -19,27 +19,18 @@ import psutil
 import pytest
 
 from exchange.matching.matcher import VERSION
-from tests.kit.configs import CLUSTER
+from exchange.records.trading.rules import LATEST_RULES
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, remove_accept_clock, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.operations import edit_config
-from tests.kit.program import environment, forked_commands, ordinal
-from tests.kit.releases import (
-    RELEASE_1_0_0,
-    RELEASE_1_1_0,
-    RELEASE_1_2_0,
-    RELEASE_1_3_0,
-    RELEASE_1_4_0,
-    RELEASE_1_5_0,
-    extract_release,
-)
-from tests.kit.running_venue import RunningVenue, call, records, running_venue
+from tests.kit.program import checkout, environment, forked_commands, ordinal
+from tests.kit.releases import RELEASE_2_0_0, extract_release
+from tests.kit.running_venue import RunningVenue, call, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
-from tests.processes.old_venues import CONTRACT, fill, rest, write_config
-from tests.processes.upgrade_members import FLOW_INSTRUMENTS, OrderFlow, check_books, start_ingestion, trading
-from tests.soak import soak_after
-from tests.tidy.sources import ROOT
+from tests.processes.orders import CONTRACT, fill, rest
+from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
 
 pytestmark = pytest.mark.long
 
@@ -53,51 +44,42 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
-TOO_OLD = "release 2.0 cannot run beside release 1.4, which runs in "
+EXAMPLE = "matcher sym-1 --version 19"
+"""The decoder that the guide activates."""
 
 
-def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
-    extract_release(commit, directory)
-    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
-    assert subprocess.check_output(probe, env=environment(directory), text=True) == f"{matcher_version}\n"
+@pytest.fixture(scope="module")
+def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of the previous release."""
+    extract_release(RELEASE_2_0_0, directory := tmp_path_factory.mktemp("old"))
     with forked_commands(directory):
         yield directory
 
 
 @pytest.fixture(scope="module")
-def release_1_0(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.0.0."""
-    yield from provide_release(RELEASE_1_0_0, 11, tmp_path_factory.mktemp("release"))
+def new(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return this release with later rules and a later matcher, so that an upgrade to it always has every step."""
+    after_rules = "\n    @property\n    def release("
+    directory = checkout(
+        tmp_path_factory.mktemp("new"),
+        ("exchange/records/trading/rules.py", after_rules, f"    RELEASE_9_9 = {LATEST_RULES + 1}\n{after_rules}"),
+        ("exchange/matching/matcher.py", f"\nVERSION = {VERSION}\n", f"\nVERSION = {VERSION + 1}\n"),
+    )
+    with forked_commands(directory):
+        yield directory
 
 
-@pytest.fixture(scope="module")
-def release_1_1(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.1.0."""
-    yield from provide_release(RELEASE_1_1_0, 12, tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture(scope="module")
-def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.2.0."""
-    yield from provide_release(RELEASE_1_2_0, 13, tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture(scope="module")
-def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.3.0."""
-    yield from provide_release(RELEASE_1_3_0, 15, tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture(scope="module")
-def release_1_4(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.4.0."""
-    yield from provide_release(RELEASE_1_4_0, 16, tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture(scope="module")
-def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return a directory with the sources and configs of release 1.5.0."""
-    yield from provide_release(RELEASE_1_5_0, 17, tmp_path_factory.mktemp("release"))
+def write_config(old: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
+    """Write a real venue's config of the old release with fees, which the upgrade leaves as it is."""
+    text = replace_once(
+        remove_accept_clock((old / "config" / shipped.name).read_text()),
+        DISTANT_DAY_END,
+        *((f'symbol = "{it}"\n', f'symbol = "{it}"\ntaker_fee = "1"\n') for it in ("ALFA", "BETA")),
+    )
+    credentials = shipped.with_suffix(".credentials.toml").name
+    (directory / credentials).write_text((old / "config" / credentials).read_text())
+    (directory / "venue.toml").write_text(text + append)
+    return directory / "venue.toml"
 
 
 def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> str:
@@ -138,15 +120,12 @@ class History:
 
     dune: FixClient
     bolt: FixClient
-    crux: FixClient
-    has_debtor: bool
-    """Whether CRUX is overdrawn and has an open order, which only release 1.0 allows."""
     tokens: dict[str, str]
     withdrawal: int
     """The id of its transaction."""
 
 
-async def write_history(venue: RunningVenue, sources: Path, has_debtor: bool = False) -> History:
+async def write_history(venue: RunningVenue, sources: Path) -> History:
     """Leave DUNE with a short position on a line, a carried fee, and open orders with budgets in both partitions."""
 
     def admin(*arguments: str, stdin: str | None = None) -> str:
@@ -171,22 +150,15 @@ async def write_history(venue: RunningVenue, sources: Path, has_debtor: bool = F
     wait_for_totals(venue, tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
     await bolt.until("|32=2|")
 
-    crux = await venue.logged_on("CRUX-1")
-    if has_debtor:  # CRUX sells more than it has, and is checked only afterwards
-        await rest(crux, "TOO-MUCH", "sell 100005 DLTA 1.00")
-        await fill(bolt, "ALL", "buy 100005 DLTA 1.00")
-        admin("participant", "change", "CRUX", "--set", "credit_check=true")
-        assert "|150=0|" in await rest(crux, "DEBTOR", "buy 1 GAMA 1.00")
-
-    for client in (dune, bolt, crux):
+    for client in (dune, bolt):
         await client.heartbeat("JOURNALED")  # a killed gateway could otherwise ask for the last order again
     audit, _ = BACK_UP.splitlines()
     follow(venue, audit if "jetstream" in venue.config.read_text() else BACK_UP, sources)
-    return History(dune, bolt, crux, has_debtor, tokens, paid["transaction"])
+    return History(dune, bolt, tokens, paid["transaction"])
 
 
-async def continue_history(venue: RunningVenue, history: History) -> None:
-    """Check that the members continue where they were, and that the rules are those of this release."""
+async def continue_history(venue: RunningVenue, history: History, new: Path) -> None:
+    """Check that the members continue where they were."""
     venue.wait_until_healthy()
     treasury, operations = history.tokens["treasury"], f"{venue.ledger_url}/v1/operations"
     _, repeated = call(operations, treasury, WITHDRAWAL)
@@ -203,22 +175,15 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     assert values(await dune.until("|39=2|"), 11) == ["OLD-SELL"]
     await fill(bolt, "HIT", "sell 10 GAMA 20.00")
     assert values(await dune.until("|39=2|"), 11) == ["OLD-BUY"]
-    await fill(dune, "SMALL-2", "buy 3 BETA 0.49")  # 0.0147 and the carried fee make 0.02; release 1.0 charged 0.01
+    await fill(dune, "SMALL-2", "buy 3 BETA 0.49")  # 0.0147 and the carried fee make 0.02
     wait_for_totals(venue, treasury, USD="1423.53", ALFA="-70", BETA="5", GAMA="10")
 
-    crux = await venue.logged_on_again(history.crux)
-    if history.has_debtor:
-        assert values(await crux.until("|150=4|"), 11) == ["DEBTOR"]
-        payout = {"type": "withdrawal", "account": "CRUX", "amount": "1", "asset": "USD"}
-        _, refused = call(operations, treasury, {"reference": "wire-8", "operation": payout})
-        assert refused["code"] == "account_overdrawn", refused
-
-    run(venue, "admin", "news", "Hello", "--to", "CRUX")  # the access tables may still be those of the old release
-    await crux.until("|148=Hello|")
+    run(venue, "admin", "news", "Hello", "--to", "DUNE", sources=new)  # the access tables may still be the old ones
+    await dune.until("|148=Hello|")
 
     venue.assert_no_role_failed()
     venue.assert_no_events("checkpoint rejected")
-    assert "clearing: the records below" in follow(venue, CHECK)
+    assert "clearing: the records below" in follow(venue, CHECK, new)
 
 
 def install(directory: Path, sources: Path) -> Path:
@@ -256,13 +221,6 @@ def read_missing_steps(venue: RunningVenue) -> str:
     return steps[1] if steps else ""
 
 
-def wait_until_only_rules_are_missing(venue: RunningVenue) -> None:
-    def list_failing() -> list[str]:
-        return [check["name"] for check in venue.health().get("checks", ()) if check["reason"]]
-
-    wait_for(list_failing, ["rules"])
-
-
 def check_member_api(venue: RunningVenue, history: History, port: int) -> None:
     """Check that a monitor reaches a gateway. It asks the matcher about an order that it does not know."""
     url = f"http://{venue.host}:{port}/api/v1/orders/sym-1-999999999"
@@ -287,168 +245,143 @@ def test_every_command_of_the_guide_is_followed() -> None:
     assert GUIDE.list_untested() == []
 
 
-@pytest.mark.parametrize(
-    ("release", "stop"),
-    [
-        pytest.param("release_1_0", signal.SIGTERM, id="1.0 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_0", signal.SIGKILL, id="1.0 killed"),
-        pytest.param("release_1_1", signal.SIGTERM, id="1.1 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_2", signal.SIGTERM, id="1.2 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_3", signal.SIGTERM, id="1.3 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_4", signal.SIGTERM, id="1.4 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_5", signal.SIGTERM, id="1.5 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_5", signal.SIGKILL, id="1.5 killed", marks=pytest.mark.soak),
-    ],
-)
-async def test_upgrade_with_downtime(
-    request: pytest.FixtureRequest, tmp_path: Path, release: str, stop: signal.Signals
-) -> None:
-    old_release = request.getfixturevalue(release)
-    config, data = write_config(old_release, tmp_path), tmp_path / "data"
-    with running_venue(data, config, old_release) as venue:
-        history = await write_history(venue, old_release, has_debtor=release == "release_1_0")
+@pytest.mark.soak
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGKILL], ids=["stopped", "killed"])
+async def test_upgrade_with_downtime(old: Path, new: Path, tmp_path: Path, stop: signal.Signals) -> None:
+    config, data = write_config(old, tmp_path), tmp_path / "data"
+    with running_venue(data, config, old) as venue:
+        history = await write_history(venue, old)
         processes = [Path(f"/proc/{pid}/cwd") for pid in venue.pids().values()]
         venue.stop(stop)
         wait_until(lambda: not any(process.exists() for process in processes))
 
-    with running_venue(data, config) as venue:
+    with running_venue(data, config, new) as venue:
         venue.wait_for_events("venue open", 2)
         events = [it["event"] for it in venue.poll_events() if it["event"] in ("rules adopted", "venue open")]
         assert events == ["venue open", "rules adopted", "venue open"]
-        await continue_history(venue, history)
-        check_old_command_cannot_activate(venue, old_release)
+        await continue_history(venue, history, new)
 
-    port_base = str(venue.port_base)
-    downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", port_base, sources=old_release)
+    downgrade = ordinal("run", str(config), "--data", str(data), "--port-base", str(venue.port_base), sources=old)
     assert downgrade.returncode == 1
     assert "command holds reference data that this version cannot read" in downgrade.stderr
-    venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if release == "release_1_5":
-        data.rename(tmp_path / "upgraded")
-        follow(venue, GO_BACK, old_release)
-        with running_venue(data, config, old_release) as venue:
-            wait_for_totals(venue, history.tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
-        follow(venue, CHECK)  # the digests must serve the next attempt too
+    data.rename(tmp_path / "upgraded")
+    follow(venue, GO_BACK, old)
+    with running_venue(data, config, old) as venue:
+        wait_for_totals(venue, history.tokens["treasury"], USD="1295.02", ALFA="-40", BETA="2")
+    follow(venue, CHECK, new)  # the digests must serve the next attempt too
 
 
-def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) -> None:
-    decisions = records(venue, "command", "operator")
-    for version in ("11", "12", "13"):
-        arguments = "activate", "matcher", "sym-2", "--version", version, "--why", "x"
-        assert venue.run("admin", *arguments, sources=old_release).returncode != 0
-    assert records(venue, "command", "operator") == decisions
+def wait_for_next_step(venue: RunningVenue, done: str = "") -> str:
+    """Wait until no check but `rules` fails. Return the step that it lists after `done`, or "" if none is left."""
+
+    def read() -> str | None:
+        reasons = {check["name"]: check["reason"] for check in venue.health().get("checks", ()) if check["reason"]}
+        steps = reasons.get("rules", "").partition(" follow once you ")[2].split(", ")
+        if reasons.keys() == {"rules"} and steps[0] and done not in steps:
+            return steps[0]
+        return "" if done and venue.health()["status"] == "ok" else None
+
+    return wait_until(read, lambda step: step is not None)
 
 
-@pytest.mark.soak
-def test_no_process_starts_beside_release_1_4(release_1_4: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(release_1_4, tmp_path), install(tmp_path, release_1_4)) as venue:
-        install(tmp_path, ROOT)
-        venue.kill("services")
-        refusal, *_ = venue.wait_for_events("cannot start")
-        assert refusal["reason"].startswith(TOO_OLD)
-        remedy = "; stop the whole venue and start it with release 2.0, or first upgrade every process to release 1.5 "
-        assert remedy in refusal["reason"]
-
-        decisions = records(venue, "command", "operator")
-        status, error = run_activate(venue, "matcher", "sym-1", "--version", str(VERSION), "--why", "release")
-        assert (status, TOO_OLD in error) == (2, True), error
-        operator = venue.run("process", "operator", "--port-base", str(venue.port_base))
-        assert (operator.returncode, TOO_OLD in operator.stderr) == (2, True), operator.stderr
-        assert records(venue, "command", "operator") == decisions
-
-
-def begin_upgrade(venue: RunningVenue) -> None:
-    """Install this release, and restart the monitor."""
-    install(venue.config.parent, ROOT)
+def begin_upgrade(venue: RunningVenue, new: Path) -> str:
+    """Install the new release, restart the monitor, and return the first step."""
+    install(venue.config.parent, new)
     restart_process(venue, "services")
-    wait_until_only_rules_are_missing(venue)
-    wait_until(lambda: "activate matcher sym-1 " in read_missing_steps(venue))
+    return wait_for_next_step(venue)
 
 
-def activate_in_turn(venue: RunningVenue, commands: list[str], flow: OrderFlow) -> None:
-    """Activate decoders while the old rules apply, and check that each mixture of releases trades."""
-    for command in commands:
-        wait_until_only_rules_are_missing(venue)
-        flow.wait_for_trades()
-        follow(venue, command)
+def take_step(venue: RunningVenue, step: str, new: Path, activate: str = ACTIVATE) -> None:
+    """Do a step that health lists."""
+    action, _, subject = step.partition(" ")
+    if action == "restart":
+        restart_process(venue, subject)
+    else:
+        follow(venue, replace_once(activate, (EXAMPLE, subject)), new)
 
 
-def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> None:
-    """Restart processes while the old rules apply, and check that each mixture of releases trades."""
-    for name in names:
-        wait_until_only_rules_are_missing(venue)
-        flow.wait_for_trades()
-        restart_process(venue, name)
+def activate_all(venue: RunningVenue, new: Path, activate: str = ACTIVATE) -> None:
+    """Activate the decoders that health lists. One command can activate several."""
+    while step := next((it for it in read_missing_steps(venue).split(", ") if it.startswith("activate ")), None):
+        take_step(venue, step, new, activate)
+        wait_until(partial(read_missing_steps, venue), lambda steps, done=step: done not in steps)
 
 
-async def test_upgrade_during_trading(release_1_0: Path, release_1_5: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
-        history = await write_history(venue, release_1_5)
-        with trading(venue, release_1_0, nodes=1) as flow:
-            begin_upgrade(venue)
-            assert read_missing_steps(venue).startswith("restart gateway-1, activate matcher sym-1 ")
-            restart_in_turn(venue, ["gateway-1"], flow)
-            activate_in_turn(venue, ACTIVATE.splitlines(), flow)
-            venue.wait_until_healthy()
+async def test_upgrade_during_trading(old: Path, new: Path, tmp_path: Path) -> None:
+    config = write_config(old, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, old)) as venue:
+        history = await write_history(venue, old)
+        with trading(venue, old, nodes=1) as flow:
+            steps = [begin_upgrade(venue, new)]
+            while steps[-1]:
+                flow.wait_for_trades()
+                take_step(venue, steps[-1], new)
+                steps.append(wait_for_next_step(venue, done=steps[-1]))
             flow.wait_for_trades()
-        venue.wait_for_events("rules adopted")
-        await continue_history(venue, history)
-    assert [event["release"] for event in venue.events("rules adopted")] == ["2.0"]
+        assert steps[:2] == ["restart gateway-1", f"activate matcher sym-1 --version {VERSION + 1}"]
+        await continue_history(venue, history, new)
+    assert [event["release"] for event in venue.events("rules adopted")] == ["9.9"]
 
 
 @pytest.mark.soak
-async def test_going_back_before_the_activation_loses_nothing(release_1_5: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
-    with running_venue(data, config, install(tmp_path, release_1_5)) as venue:
-        history = await write_history(venue, release_1_5)
-        with trading(venue, release_1_5, nodes=1) as flow:
-            begin_upgrade(venue)
-            names = ["sequencer", "gateway-1"]
-            restart_in_turn(venue, names, flow)
-
-            install(tmp_path, release_1_5)
-            restart_in_turn(venue, [*names, "services"], flow)
+async def test_going_back_before_the_activation_loses_nothing(old: Path, new: Path, tmp_path: Path) -> None:
+    config, data = write_config(old, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    with running_venue(data, config, install(tmp_path, old)) as venue:
+        history = await write_history(venue, old)
+        with trading(venue, old, nodes=1) as flow:
+            begin_upgrade(venue, new)
+            for release, names in ((new, ["sequencer", "gateway-1"]), (old, ["sequencer", "gateway-1", "services"])):
+                install(tmp_path, release)
+                for name in names:
+                    wait_for_next_step(venue)
+                    flow.wait_for_trades()
+                    restart_process(venue, name)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         venue.assert_no_role_failed()
         venue.assert_no_events("checkpoint rejected", "rules adopted")
-    follow(venue, CHECK, release_1_5)
-    with running_venue(data, config) as venue:
-        await continue_history(venue, history)
+    follow(venue, CHECK, old)
+    with running_venue(data, config, new) as venue:
+        await continue_history(venue, history, new)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(("layout", "gateways"), [("standard", ["gateway-1"]), ("low-latency", [])])
+@pytest.mark.parametrize("layout", ["standard", "low-latency"])
 async def test_going_back_after_the_activation_needs_only_a_stop(
-    release_1_5: Path, tmp_path: Path, layout: str, gateways: list[str]
+    old: Path, new: Path, tmp_path: Path, layout: str
 ) -> None:
-    config, data = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    config, data = write_config(old, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
     edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
-    with running_venue(data, config, install(tmp_path, release_1_5)) as venue:
-        history = await write_history(venue, release_1_5)
-        with trading(venue, release_1_5, nodes=1) as flow:
-            begin_upgrade(venue)
-            restart_in_turn(venue, gateways, flow)
-            activate_in_turn(venue, ACTIVATE.splitlines()[:1], flow)  # the last activation would end the upgrade
+    with running_venue(data, config, install(tmp_path, old)) as venue:
+        history = await write_history(venue, old)
+        with trading(venue, old, nodes=1) as flow:
+            step = begin_upgrade(venue, new)
+            while step.startswith("restart "):
+                take_step(venue, step, new)
+                step = wait_for_next_step(venue, done=step)
+            take_step(venue, step, new)
+            assert wait_for_next_step(venue, done=step), "the last step would end the upgrade"
             flow.wait_for_trades()
-    with running_venue(data, config, release_1_5) as venue:
+    with running_venue(data, config, old) as venue:
         venue.wait_until_healthy()
-    follow(venue, CHECK, release_1_5)
-    with running_venue(data, config) as venue:
-        await continue_history(venue, history)
+    follow(venue, CHECK, old)
+    with running_venue(data, config, new) as venue:
+        await continue_history(venue, history, new)
 
 
 @pytest.mark.soak
-def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_5: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_5, tmp_path)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
-        begin_upgrade(venue)
-        follow(venue, ACTIVATE)
+def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(
+    old: Path, new: Path, tmp_path: Path
+) -> None:
+    with running_venue(tmp_path / "data", write_config(old, tmp_path), install(tmp_path, old)) as venue:
+        begin_upgrade(venue, new)
+        activate_all(venue, new)
+        for step in read_missing_steps(venue).split(", ")[1:]:
+            take_step(venue, step, new)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
 
-        install(tmp_path, release_1_5)
+        install(tmp_path, old)
         last = venue.pids()["gateway-1"]
         venue.process.send_signal(signal.SIGSTOP)  # so that the process stays down until the monitor has seen that
         try:
@@ -458,34 +391,35 @@ def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(relea
             venue.process.send_signal(signal.SIGCONT)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
 
-        install(tmp_path, ROOT)
+        install(tmp_path, new)
         restart_process(venue, "gateway-1")
         venue.wait_until_healthy()
-        install(tmp_path, release_1_5)
+        install(tmp_path, old)
         restart_process(venue, "gateway-1")
-        problem = "the venue has the rules of release 2.0, but an earlier release runs in gateway-1; "
+        problem = "the venue has the rules of release 9.9, but an earlier release runs in gateway-1; "
         assert wait_until(venue.health, lambda health: problem in str(health))["status"] != "ok"
 
 
 @pytest.mark.soak
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_5: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_5, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
-        history, nodes = await write_history(venue, release_1_5), list_nodes(venue)
-        with trading(venue, release_1_5, nodes=3) as flow:
-            install(tmp_path, ROOT)
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(old: Path, new: Path, tmp_path: Path) -> None:
+    config = write_config(old, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, old)) as venue:
+        history, nodes = await write_history(venue, old), list_nodes(venue)
+        with trading(venue, old, nodes=3) as flow:
+            install(tmp_path, new)
             nodes["n1"] = restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            install(tmp_path, release_1_5)  # until the activation, the operator can go back
+            install(tmp_path, old)  # until the activation, the operator can go back
             nodes["n1"] = restart_node(venue, nodes["n1"])
             venue.wait_until_healthy()
             flow.wait_for_trades()
-            install(tmp_path, ROOT)
+            install(tmp_path, new)
             restart_node(venue, nodes["n1"])
-            follow(venue, ACTIVATE)
-            wait_until_only_rules_are_missing(venue)
+            wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+            activate_all(venue, new)
+            wait_for_next_step(venue)
 
             restart_node(venue, nodes["n2"])
             wait_until(lambda: read_missing_steps(venue), lambda it: "monitor-3" in it and "monitor-2" not in it)
@@ -500,32 +434,36 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_5: Pat
             restart_node(venue, nodes["n3"])
             venue.wait_until_healthy()
             flow.wait_for_trades()
-        await continue_history(venue, history)
+        await continue_history(venue, history, new)
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_5: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_5, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
-        history, nodes = await write_history(venue, release_1_5), list_nodes(venue)
-        install(tmp_path, ROOT)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old: Path, new: Path, tmp_path: Path) -> None:
+    def activate(*options: str) -> tuple[int, str]:
+        arguments = *matcher.split(), "--why", "release", "--port-base", str(venue.port_base), *options
+        done = venue.run("admin", *arguments, sources=new)
+        return done.returncode, done.stderr
+
+    config, matcher = write_config(old, tmp_path, CLUSTER), f"activate matcher sym-1 --version {VERSION + 1}"
+    with running_venue(tmp_path / "data", config, install(tmp_path, old)) as venue:
+        history, nodes = await write_history(venue, old), list_nodes(venue)
+        install(tmp_path, new)
         restart_node(venue, nodes["n1"])
-        wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
+        wait_until(lambda: matcher in read_missing_steps(venue))
         trade_with_acme(venue, "GAMA", 1, "25.00")  # only the old matcher on n3 publishes this trade
 
         venue.process.send_signal(signal.SIGSTOP)  # or `run-cluster` would start n3 again
         try:
             os.kill(nodes["n3"], signal.SIGKILL)
             wait_for(lambda: venue.health()["status"], "failed")
-            activate = partial(run_activate, venue, "matcher", "sym-1", "--version", str(VERSION), "--why", "release")
             status, error = activate()
             assert status == 3
-            assert f"activate matcher sym-1 --version {VERSION} --lost-node n3 --why TEXT" in error
+            assert f"{matcher} --lost-node n3 --why TEXT" in error
             reachable = "--lost-node: n2 is not lost, as it can be reached; omit the option\n"
             assert activate("--lost-node", "n2") == (2, reachable)
             assert activate("--lost-node", "n4") == (2, "--lost-node: n4 is not a node; allowed: n1, n2, n3\n")
 
-            follow(venue, ACTIVATE_WITHOUT_N3)
+            activate_all(venue, new, ACTIVATE_WITHOUT_N3)
             trade_with_acme(venue, "GAMA", 2, "25.00")
             wait_for(lambda: [fill["quantity"] for fill in list_acme_fills(venue)], ["2", "1"])
             wait_for(lambda: venue.health()["status"], "degraded")
@@ -533,55 +471,27 @@ async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_
         finally:
             venue.process.send_signal(signal.SIGCONT)
         restart_node(venue, nodes["n2"])
-        await continue_history(venue, history)
-
-
-def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
-    """Return the exit code and the error of an activation."""
-    done = venue.run("admin", "activate", *arguments, "--port-base", str(venue.port_base))
-    return done.returncode, done.stderr
+        await continue_history(venue, history, new)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["1.0", "1.1", "1.2", "1.3", "1.4"])
-async def test_older_cluster_is_upgraded_only_all_at_once(
-    request: pytest.FixtureRequest, tmp_path: Path, release: str
-) -> None:
-    old_release = request.getfixturevalue(f"release_{release.replace('.', '_')}")
-    config, data = write_config(old_release, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, old_release) as venue:
-        history = await write_history(venue, old_release)
-        pid = list_nodes(venue)["n1"]
-        os.kill(pid, signal.SIGTERM)
-        wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
-        options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
-        refused = ordinal("run", str(config), *options)
-        assert (refused.returncode, TOO_OLD.replace("1.4", release) in refused.stderr) == (2, True), refused.stderr
-    await upgrade_stopped_cluster(data, config, history)
-
-
-@pytest.mark.soak
-async def test_cluster_of_the_previous_release_is_upgraded_with_a_stop(release_1_5: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_5, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, release_1_5) as venue:
-        history = await write_history(venue, release_1_5)
-    await upgrade_stopped_cluster(data, config, history)
-
-
-async def upgrade_stopped_cluster(data: Path, config: Path, history: History) -> None:
-    with running_venue(data, config) as venue:
+async def test_cluster_is_upgraded_with_a_stop(old: Path, new: Path, tmp_path: Path) -> None:
+    config, data = write_config(old, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, old) as venue:
+        history = await write_history(venue, old)
+    with running_venue(data, config, new) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
-        follow(venue, ALL_NODES)
-        await continue_history(venue, history)
+        follow(venue, ALL_NODES, new)
+        await continue_history(venue, history, new)
 
 
 @pytest.mark.soak
-def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
-    config, data = write_config(release_1_0, tmp_path, append=CONTRACT), tmp_path / "data"
+def test_ingestion_books_each_fill_once_across_both_upgrades(old: Path, tmp_path: Path, postgres) -> None:  # noqa: F811
+    config, data = write_config(old, tmp_path, append=CONTRACT), tmp_path / "data"
     with ExitStack() as stack:
-        venue = stack.enter_context(running_venue(data, config, release_1_0))
+        venue = stack.enter_context(running_venue(data, config, old))
         databases = {"STAYS-OLD": None, "SQLITE": None, "POSTGRES": postgres.create_schema()}
-        members = [stack.enter_context(start_ingestion(venue, release_1_0, *each)) for each in databases.items()]
+        members = [stack.enter_context(start_ingestion(venue, old, *each)) for each in databases.items()]
         _, on_sqlite, on_postgres = members
         for member in members:
             member.wait_until_healthy()
@@ -615,12 +525,12 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", soak_after(1, [f"release_1_{minor}" for minor in range(6)]))
-def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
-    old_release = request.getfixturevalue(release)
-    with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:
+def test_clients_of_the_previous_release_work_with_this_one(old: Path, tmp_path: Path) -> None:
+    config = write_config(old, tmp_path)
+    edit_config(config, ("[venue]\n", '[venue]\nlayout = "single"\n'))
+    with running_venue(tmp_path / "data", config) as venue:
         venue.wait_until_healthy()
-        program = Path(__file__).with_name("old_clients.py")
+        program = Path(__file__).with_name("previous_clients.py")
         command = [sys.executable, "-P", str(program), f"http://{venue.host}:{venue.http_port}", venue.ledger_url]
-        done = subprocess.run(command, env=environment(old_release), capture_output=True, text=True, check=False)
+        done = subprocess.run(command, env=environment(old), capture_output=True, text=True, check=False)
         assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr

@@ -26,7 +26,7 @@ FLOW_INSTRUMENTS = "".join(
 
 
 class OrderFlow:
-    """Trades in both partitions: with two FIX sessions, in a cluster on different gateways, and with `old_bot.py`."""
+    """Trades in both partitions: with two FIX sessions, in a cluster on different gateways, and with the bot."""
 
     def __init__(self, venue: RunningVenue, nodes: int) -> None:
         ports = {"ACME-1": venue.order_entry_port, "ACME-2": venue.order_entry_port + (10 if nodes > 1 else 0)}
@@ -77,7 +77,7 @@ def trading(venue: RunningVenue, old_release: Path, nodes: int) -> Iterator[Orde
     """Trade during the block. Then check that every request was answered, and every trade reported once."""
     flow = OrderFlow(venue, nodes)
     urls = [f"http://{venue.host}:{venue.http_port + node}" for node in range(nodes)]
-    command = [sys.executable, "-P", str(Path(__file__).with_name("old_bot.py")), *urls]
+    command = [sys.executable, "-P", str(Path(__file__).with_name("previous_bot.py")), *urls]
     with flow.bot_output.open("w") as output, ThreadPoolExecutor(1) as thread:  # the test blocks its own event loop
         bot = subprocess.Popen(command, env=environment(old_release), stdin=subprocess.PIPE, stdout=output)
         fix = thread.submit(asyncio.run, flow.trade_over_fix())
@@ -98,7 +98,7 @@ def trading(venue: RunningVenue, old_release: Path, nodes: int) -> Iterator[Orde
 
 
 def start_ingestion(venue: RunningVenue, old_release: Path, comp_id: str, database_url: str | None) -> Deployment:
-    """Give ACME another drop-copy session, and book it with release 1.0.0 and its config."""
+    """Give ACME another drop-copy session, and book it with the old release and its config."""
     session = ("session", "add", comp_id, "--participant", "ACME", "--purpose", "drop_copy")
     venue.output("admin", *session, "--set", "feed_heartbeat_s=1", stdin="demo\n", sources=old_release)
     directory = venue.config.with_name(comp_id)

@@ -11,18 +11,17 @@ from pathlib import Path
 import pytest
 
 from exchange.hosting.cluster_membership import derive_server_id, read_memberships
-from exchange.matching.matcher import VERSION as MATCHER_VERSION
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.log_admin import SuspectedLogError, prepare_logs
 from exchange.streams.jetstream.log_transfer import LogRestorer
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import RESTORER, nats_password, plan_processes
 from ordinal.supervisor.data_directory import make_run_dir, write_deployment
+from ordinal.supervisor.nats_server import write_server_config
 from tests.kit.configs import PASSWORD_HASH
 from tests.kit.nats_cluster import running_server, write_certificates
 from tests.kit.ports import free_port_base
-from tests.kit.program import forked_commands, ordinal
-from tests.kit.releases import RELEASE_1_5_0, extract_release
+from tests.kit.program import ordinal
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
@@ -63,11 +62,14 @@ purpose = "order_entry"
 
 @dataclass(frozen=True)
 class Site:
-    """A config, with the data directories of its nodes under `data/`. `sources` selects another release."""
+    """A config, with the data directories of its nodes under `data/`.
+
+    Without `is_checked`, server configs are written for any change, as release 1.5 did.
+    """
 
     directory: Path
     port_base: int
-    sources: Path | None = None
+    is_checked: bool = True
 
     @property
     def config(self) -> Path:
@@ -98,10 +100,13 @@ class Site:
     def run(self, command: str, node: str | None, data: str | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command for a node, by default on that node's own directory."""
         options = ("--data", str(self.data / (data or node or "")), "--port-base", str(self.port_base))
-        return ordinal(command, str(self.config), *(["--node", node] if node else []), *options, sources=self.sources)
+        return ordinal(command, str(self.config), *(["--node", node] if node else []), *options)
 
     def write_server_configs(self, *nodes: str) -> None:
         for node in nodes:
+            if not self.is_checked:
+                write_server_config(load_venue(self.config, self.port_base), node, self.data / node)
+                continue
             done = self.run("nats-config", node)
             assert (done.returncode, done.stdout, done.stderr) == (0, f"{self.data / node}/nats.conf\n", "")
 
@@ -165,20 +170,13 @@ class Site:
         asyncio.run(begin())
 
     def copy_to(self, directory: Path) -> Site:
-        """Return a copy for this release, with other ports."""
+        """Return a copy with other ports."""
         shutil.copytree(self.directory, directory, dirs_exist_ok=True)
         return Site(directory, free_port_base(PORT_OFFSETS))
 
 
-@pytest.fixture(scope="module")
-def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    extract_release(RELEASE_1_5_0, directory := tmp_path_factory.mktemp("release"))
-    with forked_commands(directory):
-        yield directory
-
-
-def create_site(directory: Path, sources: Path | None, servers: Sequence[str], replicas: int) -> Site:
-    site = Site(directory, free_port_base(PORT_OFFSETS), sources)
+def create_site(directory: Path, servers: Sequence[str], replicas: int) -> Site:
+    site = Site(directory, free_port_base(PORT_OFFSETS))
     site.configure(servers, replicas)
     with site.serving(*servers):
         site.create_logs(*servers)
@@ -186,9 +184,9 @@ def create_site(directory: Path, sources: Path | None, servers: Sequence[str], r
 
 
 @pytest.fixture(scope="module")
-def stopped_sites(tmp_path_factory: pytest.TempPathFactory, release_1_5: Path) -> dict[int, Site]:
-    """Return clusters whose server configs are from release 1.5, by their number of servers."""
-    return {size: create_site(tmp_path_factory.mktemp("site"), release_1_5, THREE[:size], size) for size in (1, 3)}
+def stopped_sites(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Site]:
+    """Return clusters by their number of servers."""
+    return {size: create_site(tmp_path_factory.mktemp("site"), THREE[:size], size) for size in (1, 3)}
 
 
 @pytest.fixture
@@ -302,10 +300,8 @@ def test_new_generation_may_differ_in_everything_and_is_final_once_restored(clus
     ]
 
 
-def test_cluster_that_renamed_a_server_under_release_1_5_can_be_upgraded_and_repaired(
-    cluster: Site, release_1_5: Path
-) -> None:
-    old = replace(cluster, sources=release_1_5)
+def test_cluster_that_renamed_a_server_under_release_1_5_can_be_upgraded_and_repaired(cluster: Site) -> None:
+    old = replace(cluster, is_checked=False)
     old.configure(RENAMED)
     with old.serving(*RENAMED):
         stores = [cluster.data / node / "nats" for node in ("n1", "n2")]
@@ -322,9 +318,9 @@ def test_cluster_that_renamed_a_server_under_release_1_5_can_be_upgraded_and_rep
         cluster.write_server_configs(*THREE)
 
 
-def test_server_that_left_its_cluster_under_release_1_5_stays_alone(cluster: Site, release_1_5: Path) -> None:
+def test_server_that_left_its_cluster_under_release_1_5_stays_alone(cluster: Site) -> None:
     cluster.configure(["n1"], replicas=1)
-    replace(cluster, sources=release_1_5).write_server_configs("n1")
+    replace(cluster, is_checked=False).write_server_configs("n1")
     cluster.write_server_configs("n1")
     cluster.configure()
     assert "n1/nats belongs to a single server" in cluster.refuse("nats-config", "n1")[0]
@@ -343,10 +339,10 @@ def trade(port: int, commands: str) -> str:
     return done.stdout
 
 
-def test_order_of_release_1_5_outlasts_refusals_and_every_harmless_change(tmp_path: Path, release_1_5: Path) -> None:
+def test_order_outlasts_refusals_and_every_harmless_change(tmp_path: Path) -> None:
     site = Site(tmp_path, 0)
     site.configure()
-    with running_venue(site.data, site.config, release_1_5) as venue:
+    with running_venue(site.data, site.config) as venue:
         trade(venue.order_entry_port, "sell ALFA 100 @ 10.50\n")
     site = replace(site, port_base=venue.port_base)
     site.configure(RENAMED)
@@ -358,10 +354,6 @@ def test_order_of_release_1_5_outlasts_refusals_and_every_harmless_change(tmp_pa
         config.write('[process.gateway-4]\nnode = "n4"\nruns = ["gateway"]\norder_entry_port = 9011\n')
     shutil.rmtree(site.data / "n3/nats")
     with running_venue(site.data, site.config) as venue:  # on other ports
-        upgrade = "activate", "matcher", "sym-1", "--version", str(MATCHER_VERSION), "--why", "release"
-        activated = venue.run("admin", *upgrade, "--port-base", str(venue.port_base))
-        assert activated.returncode == 0, activated.stderr
-        venue.wait_for_events("gate open", process="gateway-4")
         assert "traded: buy 40 ALFA @ 10.50" in trade(venue.port_base + 11, "buy ALFA 40 @ 10.50\nbuy ALFA 1 @ 1\n")
         site.wait_for_logs("n3")
 

@@ -1,4 +1,4 @@
-"""Trades without a pause through an earlier release's blocking client. Run it with that release's sources.
+"""Trades without a pause through the previous release's blocking client. Run it with that release's sources.
 
 The arguments are the URLs of the monitors. It prints a line for each trade, until its standard input is closed. It then
 checks that its event stream, its fills and its balances show each trade once.

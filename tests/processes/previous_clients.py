@@ -1,6 +1,6 @@
-"""Uses the Python clients of an earlier release. Run it with that release's sources and the venue's URLs.
+"""Uses the Python clients of the previous release. Run it with that release's sources and the venue's URLs.
 
-It prints the methods of the member and ledger clients that it has not called. The AdminClient may fail.
+It prints the methods of the member and ledger clients that it has not called.
 """
 
 import asyncio
@@ -9,7 +9,6 @@ import json
 import sys
 import urllib.request
 from collections.abc import Awaitable
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -34,9 +33,6 @@ from ordinal.client import (
     connect_admin,
 )
 from ordinal.client.member import AsyncClient
-
-IS_RELEASE_1_1 = hasattr(AsyncClient, "list_news")
-"""Also true for later releases."""
 
 
 class Recorder:
@@ -139,45 +135,26 @@ async def use_ledger(ledger: Recorder) -> None:
 
 
 def send(method: str, url: str, **body: object) -> Any:
-    """Call a route, or use a key, that the clients may not know."""
+    """Call a route without the clients, as a newer program would."""
     headers = {"Authorization": "Bearer demo", "Content-Type": "application/json"}
     data = json.dumps(body).encode() if body else None
     with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method)) as reply:
         return json.load(reply)
 
 
-async def change_entities_with_new_keys(url: str, admin: Recorder) -> None:
-    """Write entities with the protections of release 1.2 back in every way. Each attempt must fail or keep them."""
-    api, replace = f"{url}/api/v1/admin", msgspec.structs.replace
-    # Only unknown keys: an unknown value would make an old client fail even if it ignored those.
-    new_terms = {"min_settlement_delay_s": 600, "fee_basis": "symmetric"}
+async def write_entities_back(url: str, admin: Recorder) -> None:
+    """Read entities and write them back in every way, which must change nothing."""
+    api = f"{url}/api/v1/admin"
     terms = {"tick": "0.01", "lot": "1", "largest_order": "100", "cash_settled": True, "max_price": "1"}
-    new_settings = {"occasional_reader": True}
-    send("PUT", f"{api}/instruments/HAIL", **terms, **new_terms)
-    send("PATCH", f"{api}/sessions/BOLT-DC", **new_settings)
-    send("PUT", f"{api}/tokens/signup", role="onboarding")
-    send("POST", f"{api}/apply", instrument_defaults={"price_protection": "10%"})
-
-    for confirm in ({}, {"confirm": True}) if IS_RELEASE_1_1 else ({},):
-        with suppress(msgspec.ValidationError):
-            (listed,) = (it for it in (await admin.list_instruments()).instruments if it.symbol == "HAIL")
-            await admin.set_instrument(replace(listed, largest_order="200"), **confirm)
-        with suppress(msgspec.ValidationError):
-            await admin.apply(Apply(**msgspec.to_builtins(await admin.dump_config()), **confirm))
-        if IS_RELEASE_1_1:
-            with suppress(msgspec.ValidationError):
-                await admin.set_instrument(await admin.get_instrument("HAIL"), **confirm)
-            with suppress(msgspec.ValidationError):
-                await admin.set_session(await admin.get_session("BOLT-DC"), **confirm)
-    known = {key: value for key, value in terms.items() if key in Instrument.__struct_fields__}
-    await expect_error(admin.set_instrument(Instrument(symbol="HAIL", **known)), "conflict", "confirmation_required")
-
-    assert send("GET", f"{api}/instruments/HAIL").items() >= new_terms.items()
-    assert send("GET", f"{api}/sessions/BOLT-DC").items() >= new_settings.items()
-    assert send("GET", f"{api}/config")["instrument_defaults"] == {"price_protection": "10%"}
+    send("PUT", f"{api}/instruments/HAIL", **terms, min_settlement_delay_s=600, fee_basis="symmetric")
+    before = send("GET", f"{api}/config")
+    await admin.apply(Apply(**msgspec.to_builtins(await admin.dump_config())))
+    await admin.set_instrument(await admin.get_instrument("HAIL"))
+    await admin.set_session(await admin.get_session("BOLT-DC"))
+    assert send("GET", f"{api}/config") == before
 
 
-async def use_additions_of_release_1_1(url: str, admin: Recorder, ledger: Recorder, acme: Recorder) -> None:
+async def use_the_other_methods(url: str, admin: Recorder, ledger: Recorder, acme: Recorder) -> None:
     await admin.add_participant("WEST", {"credit_check": True})
     await admin.change_participant("WEST", {"display_name": "West"})
     assert (await admin.get_participant("WEST")).display_name == "West"
@@ -204,7 +181,7 @@ async def use_additions_of_release_1_1(url: str, admin: Recorder, ledger: Record
     assert (await ledger.get_booked("ACME")).balances and (await ledger.list_overdrawn()).items
 
 
-async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient, bolt: Recorder) -> None:
+async def trade_a_contract(url: str, admin: Recorder, acme: AsyncClient, bolt: Recorder) -> None:
     """Trade a collateralized contract through news, a public halt, an announced result and its settlement."""
     api = f"{url}/api/v1/admin"
     terms = {"cash_settled": True, "max_price": "1", "max_position": "10", "description": "Snow in Oslo"}
@@ -227,7 +204,7 @@ async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient
             await asyncio.sleep(0.1)
     await acme.buy("ALFA", 1, "1.00")
     kinds = [(await anext(events)).event for _ in range(5)]
-    assert kinds == ["rejected", "accepted", "fill", "canceled", "settlement" if IS_RELEASE_1_1 else "accepted"], kinds
+    assert kinds == ["rejected", "accepted", "fill", "canceled", "settlement"], kinds
     await events.aclose()
     assert [fill.quantity for fill in await acme.list_fills("SNOW")] == [2]
     assert (await acme.get_positions()).positions and (await acme.get_identity()).participant == "ACME"
@@ -235,7 +212,7 @@ async def trade_beside_new_features(url: str, admin: Recorder, acme: AsyncClient
     assert (await admin.list_commands()).commands
 
 
-async def read_new_transactions(ledger_url: str, ledger: Recorder) -> None:
+async def read_transactions(ledger_url: str, ledger: Recorder) -> None:
     """Read every transaction, including those of collateral, a chargeback and the block that follows it."""
     deposit = await ledger.submit(Deposit("ACME", "5", "EPSI"), "wire-2")
     await ledger.submit(Withdrawal("ACME", "5", "EPSI"), "wire-3")
@@ -260,14 +237,13 @@ async def main(url: str, ledger_url: str) -> None:
         await trade(url, admin, acme, Recorder(bolt_client))
         await control_market(admin)
         await use_ledger(ledger)
-        await change_entities_with_new_keys(url, admin)
+        await write_entities_back(url, admin)
         async with AsyncClient(url, "acme") as acme_again:
-            await trade_beside_new_features(url, admin, acme_again, Recorder(bolt_client))
-        await read_new_transactions(ledger_url, ledger)
+            await trade_a_contract(url, admin, acme_again, Recorder(bolt_client))
+        await read_transactions(ledger_url, ledger)
         async with AsyncClient(url, "acme") as acme_again:
             later = Recorder(acme_again)
-            if IS_RELEASE_1_1:
-                await use_additions_of_release_1_1(url, admin, ledger, later)
+            await use_the_other_methods(url, admin, ledger, later)
         print(sorted(ledger.uncalled | (acme.uncalled & later.uncalled)))
 
 
