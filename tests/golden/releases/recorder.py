@@ -1,4 +1,4 @@
-"""Record the golden log of this release: `python -m tests.golden.releases.recorder` (CONTRIBUTING.md, "Releasing").
+"""Records the golden log of this release, for `python -m tests.golden.releases`.
 
 It upgrades the venue of the previous golden log, and continues its trading day with everything that this release adds.
 The file holds a backup, the digests that its audit printed, the record schemas, and two more backups: one after a
@@ -10,12 +10,9 @@ import os
 import shlex
 import shutil
 import subprocess
-import tarfile
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from importlib.metadata import version
 from pathlib import Path
 from unittest import mock
 
@@ -32,12 +29,13 @@ from tests.kit.waiting import wait_until
 from tests.tidy.sources import ROOT
 
 DIRECTORY = Path(__file__).parent
-RELEASES = sorted((path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*.tar.xz")), key=Version)
+RELEASES = sorted((path.name.removesuffix(".tar.xz") for path in DIRECTORY.glob("*[0-9].tar.xz")), key=Version)
+"""Those with a golden log. The name of a sample ends with its kind instead."""
 POST_ONLY = "18=6|"
 
 
 def unpack(name: str, directory: Path) -> Path:
-    """Unpack the golden log of a release into a new subdirectory, and return that."""
+    """Unpack a golden log or a sample into a new subdirectory, and return that."""
     (directory / name).mkdir()
     subprocess.run(["tar", "-xf", DIRECTORY / f"{name}.tar.xz", "-C", directory / name], check=True)
     return directory / name
@@ -257,26 +255,8 @@ def record(directory: Path, previous: Path, release: Path) -> None:
     assert done.returncode == 4, done.stderr  # the removed records are not proved
 
 
-def _drop_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
-    member.uid = member.gid = 0
-    member.uname = member.gname = ""
-    return member
-
-
-def main() -> None:
-    target = DIRECTORY / f"{version('ordinal-exchange')}.tar.xz"
-    if target.exists():
-        raise SystemExit(f"{target} exists; delete it first, but only if that version has not been released")
-    with tempfile.TemporaryDirectory() as scratch:
-        directory, release = Path(scratch), Path(scratch, "release")
-        clock = FakeClock(directory)
-        clock.set_shift(len(RELEASES) * timedelta(minutes=5))  # after the previous release's part of the day
-        with using(clock):
-            record(directory, unpack(RELEASES[-1], directory), release)
-        with tarfile.open(target, "x:xz") as archive:
-            archive.add(release, ".", filter=_drop_owner)
-    print(f"recorded {target}")
-
-
-if __name__ == "__main__":
-    main()
+def record_log(release: Path, scratch: Path) -> None:
+    clock = FakeClock(scratch)
+    clock.set_shift(len(RELEASES) * timedelta(minutes=5))  # after the previous release's part of the day
+    with using(clock):
+        record(scratch, unpack(RELEASES[-1], scratch), release)
