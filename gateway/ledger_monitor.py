@@ -73,8 +73,7 @@ class LedgerMonitor:
             # waiting input would enter at once.
             return
         # No progress has been seen for seconds: reads keep failing, or the ledger has stopped. Trading must go on, so
-        # stop waiting for the ledger. The failure can be permanent. For example, a NATS server's config from before
-        # release 1.5 does not permit these reads.
+        # stop waiting for the ledger.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))

@@ -25,14 +25,14 @@ groups:
           runbook: docs/venue/monitoring.md#ordinalmonitormissing
 
       # The causes are in the summary, not in labels, so that a cause that keeps changing does not restart the wait.
-      # They have the order of `ordinal status`. A monitor of release 1.5 exports no ranks.
+      # They have the order of `ordinal status`.
       - alert: OrdinalFailed
         expr: min by (job) (ordinal_health{status="failed"}) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $ranks := printf "ordinal_problem_rank{job=%q} or 9 * ordinal_problem{job=%q}" $labels.job $labels.job -}}
+            {{ $ranks := printf "ordinal_problem_rank{job=%q}" $labels.job -}}
             {{ $causes := printf "count_values by (check, code) ('rank', min by (check, code) (%s))" $ranks | query -}}
             The health of {{ $labels.job }} is failed
             {{- range $index, $cause := $causes | sortByLabel "code" | sortByLabel "check" | sortByLabel "rank" }}

@@ -251,6 +251,8 @@ class ProcessConfig:
     venue_id: str = ""
     needs_permit: bool = False
     """Whether starting with an empty log requires the permit that `ordinal create` writes (see `creation.py`)."""
+    are_rules_checked: bool = False
+    """Whether a supervisor holds the start lock until the venue has rules under which it can open."""
 
     @property
     def services(self) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Finds running processes whose release is too old to run beside this release (docs/venue/upgrade.md).
+"""Finds the processes and the rules that are too old for this release (docs/venue/upgrade.md).
 
 A rolling upgrade is possible only from the previous release. A process's release is inferred from `known_rules` in its
 status.
@@ -10,11 +10,28 @@ from contextlib import suppress
 
 from exchange.hosting.process_config import INDEXER
 from exchange.hosting.status_client import StatusClient
-from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
 from exchange.telemetry.status import HostStatus, ProcessStatus
 
-PREVIOUS_RELEASE = Rules.RELEASE_1_5
+PREVIOUS_RELEASE = Rules.RELEASE_2_0
+"""The oldest release that can run beside this one, and the oldest rules under which a venue can be open."""
+_GUIDE = "docs/reference/upgrades.md, Upgrade from release 1.x"
 _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
+
+
+def is_outdated(state: VenueState) -> bool:
+    """Return whether a venue must adopt the latest rules before it can open."""
+    return not state.is_new and state.rules < PREVIOUS_RELEASE
+
+
+def explain_outdated(rules: Rules) -> str:
+    """Return the problem and its remedy for a venue that has these outdated rules."""
+    return (
+        f"the venue has the rules of release {rules.release}, and must be upgraded first; stop it and start it with "
+        f"this release, or run `{format_command('process', 'operator')}` if it has no supervisor ({_GUIDE})"
+    )
 
 
 def reads_records(services: Iterable[str]) -> bool:
@@ -44,11 +61,10 @@ def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
     old = sorted(name for name, rules in known_rules.items() if rules < PREVIOUS_RELEASE)
     if not old:
         return ""
-    oldest, latest = Rules(min(known_rules.values())).release, LATEST_RULES.release
+    oldest = Rules(min(known_rules.values())).release
     return (
-        f"release {latest} cannot run beside release {oldest}, which runs in {', '.join(old)}; "
-        f"stop the whole venue and start it with release {latest}, or first upgrade every process to "
-        f"release {PREVIOUS_RELEASE.release} (docs/reference/upgrades.md, Upgrade from an earlier release)"
+        f"this release cannot run beside release {oldest}, which runs in {', '.join(old)}; "
+        f"stop the whole venue, and start it with this release ({_GUIDE})"
     )
 
 

@@ -63,7 +63,7 @@ class VenueState:
         self.payment_delays: dict[str, int] = {}
         """By contract, the delay in seconds from its latest announcement to the payment.
 
-        The dictionary is empty until the rule `has_payment_controls` applies.
+        It lacks the results that were announced under the rules of release 1.1.
         """
         self.withdrawn: dict[str, ResultWithdrawn] = {}
         """The listed contracts whose latest result was withdrawn."""

@@ -728,7 +728,7 @@ class Cause(Struct, frozen=True):
     check: str
     code: str
     rank: int = 0
-    """The urgency, from 1 (trading has stopped) to 5 (only a warning). A monitor before release 2.0 leaves it at 0."""
+    """The urgency, from 1 (trading has stopped) to 5 (only a warning)."""
     reason: str = ""
 
 

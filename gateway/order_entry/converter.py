@@ -273,10 +273,7 @@ class RequestConverter:
         partition, request = outcome
         if reject_reason is not None:
             refused = _build_invalid_request(partition, message, route, reject_reason, "")
-            if (
-                isinstance(request, ReplaceOrder)
-                and self._references[partition].state.rules.refused_replace_reduces_order
-            ):
+            if isinstance(request, ReplaceOrder):
                 refused = RefusedReplace(**structs.asdict(refused), terms=request)
             request = refused
         if not is_slow_path or isinstance(request, CancelOrder | InvalidCancel | StatusRequest):

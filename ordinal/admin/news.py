@@ -18,7 +18,6 @@ from exchange.records.partitions import ALL_PARTICIPANTS
 from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import news
 from exchange.records.trading.news import NewsPublished, news_stream, select_news_partition
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import limit_time, log_failure, spawn
@@ -129,9 +128,7 @@ class NewsPublisher:
         # Use the partition's reference data, not the plan log, which can be ahead. The user partitioner cannot deliver
         # to a participant that it does not know yet.
         fold = self._writer.folds[partition]
-        if not (await fold.update(peer)).rules.has_news:
-            _resolve(batch[0], ApiError("conflict", f"news: {Rules.has_news.requirement}"))
-            return
+        await fold.update(peer)
         await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)
         copies = _count_copies(batch[0], fold.state)

@@ -5,12 +5,13 @@ only warn of the config's other differences from the venue.
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from msgspec import structs
 
+from exchange.hosting.releases import is_outdated
 from exchange.ledger.limits import LedgerLimits
 from exchange.matching.limits import MatcherLimits
 from exchange.records.authors import Author, Origin
@@ -23,6 +24,8 @@ from exchange.reference.venue_state import VenueState
 from exchange.runtime.remedies import format_command
 from exchange.telemetry.log import logger
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.maintenance.activation import check_node_silent
+from ordinal.admin.maintenance.outdated_rules import upgrade_outdated_venue
 from ordinal.admin.maintenance.safe_mode import enter_if_requested, enter_safe_mode, tell_members
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plans.plan import Wanted, list_absent, plan_changes
@@ -54,19 +57,31 @@ def select_decoder_limits(venue: Venue) -> dict[str, int]:
 
 
 async def publish_reference_data(
-    venue: Venue, data_dir: Path, warns: bool = True, safe_mode: Attribution | None = None
+    venue: Venue,
+    data_dir: Path,
+    warns: bool = True,
+    safe_mode: Attribution | None = None,
+    lost_nodes: Collection[str] = (),
 ) -> bool:
     """Commit what a start may change, and complete any interrupted plan. Return whether the venue is new.
 
     A venue is new if its log had no plan. Safe mode is entered first, if `safe_mode` is given or the data directory has
     a request for it. With `warns`, the remaining differences between the config and the venue are logged.
 
-    Raises ConfigError if the deployment does not fit the venue's entities, UsageError if a process is too old, and
-    UnreachableError if the sequencer does not respond.
+    A venue with outdated rules is upgraded, without waiting for `lost_nodes`. See `upgrade_outdated_venue`.
+
+    Raises ConfigError if the deployment does not fit the venue's entities, UsageError if a process is too old or a lost
+    node responds, and UnreachableError if the sequencer does not respond.
     """
     writer = VenueWriter(venue, data_dir)
     async with operator_peer(venue, data_dir) as peer:
-        await check_upgrade_supported(peer, await writer.log.update(peer))
+        for node in lost_nodes:
+            await check_node_silent(venue, peer.statuses, node)
+        state = await writer.log.update(peer)
+        await check_upgrade_supported(peer, state)
+        if is_outdated(state):
+            rehearse_start(venue, state)  # a wrong config must fail while the old release can still run the venue
+            await upgrade_outdated_venue(peer, writer, safe_mode, lost_nodes)
         state = await writer.claim(peer)
         earlier_safe_mode = state.safe_mode
         await enter_if_requested(peer, writer)
@@ -85,8 +100,8 @@ async def publish_reference_data(
         await writer.commit(peer, plan.records)
         check_stored_credentials(venue, writer.log.state)
         published = await writer.reconcile(peer)
-        # The restore of a cluster records safe mode only in the plan log. If this start has just published that record
-        # to the partitions, the members have not been told yet.
+        # The restore of a cluster, and an upgrade, record safe mode only in the plan log. If this start has just
+        # published that record to the partitions, the members have not been told yet.
         if earlier_safe_mode is not None and any(earlier_safe_mode in each for each in published.records.values()):
             await tell_members(peer, writer, earlier_safe_mode)
     log.info("reference data published", records=sum(map(len, published.records.values())))
@@ -177,8 +192,8 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
         {name: sha256 for name, sha256 in token_hashes.items() if name in from_file or name not in state.tokens},
         select_decoder_limits(venue),
         revoked_tokens=tuple(name for name in state.tokens if name in from_file and name not in token_hashes),
-        # An existing venue adopts the latest rules later, once every process runs the new release.
-        rules=LATEST_RULES if is_new else state.rules,
+        # Any other venue adopts the latest rules later, once every process runs the new release.
+        rules=LATEST_RULES if is_new or is_outdated(state) else state.rules,
     )
 
 

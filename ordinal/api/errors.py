@@ -27,7 +27,6 @@ HTTP_STATUSES = {
     "request_timeout": 408,
     "reference_conflict": 409,
     "not_final": 409,
-    "upgrade_incomplete": 409,
     "safe_mode": 409,
     "conflict": 409,
     "confirmation_required": 409,

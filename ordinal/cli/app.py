@@ -116,6 +116,10 @@ def process(
     plain_tcp: PlainTcp = False,
     allow_demo_credentials: AllowDemoCredentials = False,
     safe_mode: SafeMode = False,
+    lost_node: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NODE", help="Upgrade a cluster without this node. Make sure first that its host is off."),
+    ] = None,
 ) -> None:
     """Run a single process of the venue in the foreground (for containers).
 
@@ -136,15 +140,18 @@ def process(
         warn_of_accepted_clock(venue)
         warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
         set_up_logging(OPERATOR)
-        is_new = uvloop.run(publish_reference_data(venue, data_dir, safe_mode=attribute_safe_mode(safe_mode)))
+        attribution, lost_nodes = attribute_safe_mode(safe_mode), lost_node or ()
+        is_new = uvloop.run(publish_reference_data(venue, data_dir, safe_mode=attribution, lost_nodes=lost_nodes))
         in_force = describe_safe_mode(uvloop.run(fetch_safe_mode(venue, data_dir)))
-        uvloop.run(activate_installed(venue, data_dir))
+        uvloop.run(activate_installed(venue, data_dir, lost_nodes=lost_nodes))
         print(*describe_data(venue, data_dir, is_new), *in_force, sep="\n")
         return
     if safe_mode:
         raise UsageError(
             f"--safe-mode: not allowed for {name}; give it to {OPERATOR}, before any clock or gateway runs"
         )
+    if lost_node:
+        raise UsageError(f"--lost-node: not allowed for {name}; give it to {OPERATOR}")
     names = (*venue.processes, *([BOTS] if venue.bots else []), OPERATOR)
     if name not in names:
         raise UsageError(f"{config}: no process {name}; allowed: {', '.join(names)}")

@@ -108,9 +108,7 @@ def _judge(status: _ProbedStatus) -> str:
 
 def _judge_health(health: Health) -> str:
     if health.status == FAILED:
-        # A monitor of release 1.5 has reasons only in its checks.
         reasons = [f"{cause.check} reports {cause.code}: {cause.reason}" for cause in health.causes if cause.reason]
-        reasons = reasons or [f"{check.name}: {check.reason}" for check in health.checks if check.reason]
         raise CheckFailedError(["health is failed", *reasons])
     return health.status
 

@@ -8,7 +8,6 @@ from datetime import datetime
 import msgspec
 
 from exchange.records.trading.entities import Token
-from exchange.records.trading.rules import LATEST_RULES
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import Submission, Wait, add_references, add_time
 from ordinal.api.ledger.presenter import Presenter, explain_conflict
@@ -100,7 +99,7 @@ async def _compare(
     scales = {each.asset: each.scale for each in await ledger.list_assets()}
     operator = Token(name="operator", role="administrator")
     presenter, outcomes, executed = Presenter(scales, {}, operator), {}, []
-    for index, record in enumerate(await convert_batch(batch, operator, scales, LATEST_RULES)):
+    for index, record in enumerate(await convert_batch(batch, operator, scales)):
         if found := uses[index]:
             # As the service shows it, so that 10.5 and 10.50 are the same amount.
             operation = msgspec.json.decode(msgspec.json.encode(presenter.describe(record.operation)))

@@ -98,8 +98,7 @@ class LedgerClient:
 
     async def get_balances(self, account: str, *, settled: Literal["all", "none"] = "all") -> Balances:
         """Return an account's balances. `settled="none"` leaves out the empty ones of settled contracts."""
-        query = {} if settled == "all" else {"settled": settled}  # releases before 1.3 do not know the parameter
-        return await self._get(Balances, "/v1/accounts/{account}/balances", account=account, **query)
+        return await self._get(Balances, "/v1/accounts/{account}/balances", account=account, settled=settled)
 
     async def get_booked(self, account: str) -> Booked:
         """Return an account's balances with the latest trades that they include."""

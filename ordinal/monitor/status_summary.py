@@ -119,17 +119,7 @@ def _summarize_causes(status: VenueStatus, rows: int) -> list[str]:
 
 def _describe_cause(cause: Cause, status: VenueStatus) -> Iterator[str]:
     """Yield the lines for a cause: its check and code as in the alert, its reason, and its remedy."""
-    # A monitor of release 1.5 has reasons only in its checks, so find those that belong to the cause. The cause may
-    # name a check itself. It may name a pair of replicas, such as `matcher:sym-1` for the checks `matcher:sym-1:a` and
-    # `matcher:sym-1:b`. Or it may name a process, as in the reason `matcher-a is not running`.
-    checks = (
-        check
-        for check in status.health.checks
-        if cause.check in (check.name, check.name.rpartition(":")[0]) or check.reason.startswith(f"{cause.check} ")
-    )
-    distinct_reasons = dict.fromkeys(check.reason for check in checks if check.reason)
-    reason = cause.reason or "; ".join(distinct_reasons) or "see --all"
-    yield f"  {cause.check} reports {cause.code}: {reason}"
+    yield f"  {cause.check} reports {cause.code}: {cause.reason}"
     for process in status.processes:
         if process.name == cause.check and (error := _find_last_error(process)):
             yield f"    last error: {error}"

@@ -12,6 +12,7 @@ from pathlib import Path
 from aiohttp import web
 
 from exchange.hosting.engine import select_engine
+from exchange.hosting.local_storage import has_data
 from exchange.hosting.process_config import DECODER_SERVICE, ProcessConfig
 from exchange.hosting.service import Service
 from exchange.records.trading import scripts
@@ -145,6 +146,7 @@ class SandboxVenue:
         A session that is created on first use gets `dialect`. For `forecasts`, see NextLogons.
         `reset_command` resets this sandbox from a shell.
         """
+        has_run = has_data(self._data_dir, self._data_dir)
         write_deployment(self._venue, self._data_dir)
         write_process_config(self._config)
         running = spawn(self._run_host(), self._fail)
@@ -152,10 +154,12 @@ class SandboxVenue:
         self._stack.callback(self._host.stop)
         await self._start("sequencer")
         with waiting_for("the sequencer to store the reference data"):
-            is_new, _ = await asyncio.gather(
-                publish_reference_data(self._venue, self._data_dir, warns=False),
-                activate_installed(self._venue, self._data_dir),
-            )
+            publish = publish_reference_data(self._venue, self._data_dir, warns=False)
+            if has_run:  # its log may have outdated rules, whose upgrade activates the decoders too
+                is_new = await publish
+                await activate_installed(self._venue, self._data_dir)
+            else:
+                is_new, _ = await asyncio.gather(publish, activate_installed(self._venue, self._data_dir))
         if not is_new:
             await check_clock(self._venue, self._data_dir)
         await self._start(DECODER_SERVICE, "gateway")

@@ -313,6 +313,10 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
 
     async def release_after_checks() -> None:
         await wait_for_start_lock(run_dir)
+        if held and not config.are_rules_checked:
+            from ordinal.supervisor.upgrade_wait import wait_for_upgrade  # slow to import, and rarely needed
+
+            await wait_for_upgrade(Path(config.data_dir))
         host.serve_records()
         host.release(*held)
 

@@ -7,6 +7,7 @@ import signal
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -34,6 +35,7 @@ from exchange.telemetry.status_socket import serve_status
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.maintenance.activation import activate_installed
 from ordinal.admin.maintenance.clock import check_clock
+from ordinal.admin.maintenance.outdated_rules import UpgradeWaitsError
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.config.errors import ConfigErrors
@@ -60,6 +62,7 @@ from ordinal.supervisor.start_lock import explain_start_lock, take_start_lock
 from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
+_UPGRADE_RETRY_S = 1.0
 _PORT_SHIFTS = range(200, 4200, 200)
 """The offsets from the port base that are tried when ports are in use.
 
@@ -102,7 +105,7 @@ async def run_venue(
         try:
             write_deployment(venue, data_dir)
             for config in plan.values():
-                write_process_config(config)
+                write_process_config(replace(config, are_rules_checked=True))
         except OSError as error:
             raise explain_unwritable(data_dir, error) from error
         supervisor = _Node(venue, data_dir, plan, bots, host_module, safe_mode)
@@ -338,7 +341,7 @@ class _Node:
         config = self._configs[indexer.name]
         await wait_for_first(self._start(indexer, INDEXER), self._give_up_on_cluster(config, wait_s))
         deadline = time.monotonic() + wait_s
-        is_new = False
+        is_new, upgrade_wait = False, ""
         while True:
             try:
                 with waiting_for("the NATS cluster to store the reference data"):
@@ -346,6 +349,13 @@ class _Node:
                     is_new |= await self._publish_reference_data(warns=True)
                     # A restarted node must not replace the version that the replicas on other nodes are running.
                     await activate_installed(self._venue, self._data_dir, only_new=True)
+            except UpgradeWaitsError as error:
+                # This wait has no deadline. A node that gave up would be the next one that the others wait for.
+                if str(error) != upgrade_wait:
+                    upgrade_wait = str(error)
+                    self._log.warning("upgrade waits", reason=upgrade_wait)
+                await asyncio.sleep(_UPGRADE_RETRY_S)
+                deadline = time.monotonic() + wait_s
             except (UnreachableError, CheckFailedError) as error:
                 interrupted = isinstance(error.__cause__, TimeoutError | ForeignRecordsError)
                 is_over = time.monotonic() > deadline and await fetch_own_slowness(config) is None

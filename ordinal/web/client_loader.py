@@ -13,11 +13,7 @@ from pathlib import Path
 
 
 def _find_candidates() -> Iterator[ModuleSpec | None]:
-    for finder in sys.meta_path:  # an editable install of release 1.x has a finder of its own
-        if finder is PathFinder:
-            yield from (PathFinder.find_spec("ordinal", [entry]) for entry in sys.path)
-        elif hasattr(finder, "find_spec"):
-            yield finder.find_spec("ordinal", None)
+    yield from (PathFinder.find_spec("ordinal", [entry]) for entry in sys.path)
     yield spec_from_file_location("ordinal", Path(__file__).with_name("ordinal_client") / "__init__.py")
 
 

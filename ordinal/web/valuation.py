@@ -11,11 +11,9 @@ from msgspec.structs import replace
 
 from exchange.hosting.process_config import ProcessConfig
 from exchange.market_data.state import InstrumentState, MarketState
-from exchange.record_text import price_text
 from exchange.records.amounts import EXACT
 from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
 from exchange.records.trading.phases import TradingPhase
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.tasks import start_awaited
 from exchange.runtime.times import MonotonicSeconds
@@ -118,7 +116,7 @@ def _has_ended(venue: VenueState, markets: Mapping[str, MarketState], symbol: st
     return instrument.phase is TradingPhase.DELISTED or instrument.terms.announced_price is not None
 
 
-def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules: Rules) -> list[Mark]:
+def list_marks(markets: Iterable[MarketState], results: Mapping[str, str]) -> list[Mark]:
     """Return the mark of each instrument that has one. If a contract has a result, that result is its mark."""
     by_symbol: defaultdict[str, list[InstrumentState]] = defaultdict(list)
     for market in markets:
@@ -128,22 +126,19 @@ def list_marks(markets: Iterable[MarketState], results: Mapping[str, str], rules
     for symbol, states in by_symbol.items():
         states.sort(key=lambda it: (it.phase is not TradingPhase.DELISTED, it.time))
         definition, is_listed = states[-1].definition, states[-1].phase is not TradingPhase.DELISTED
-        found = (results[symbol], "0") if symbol in results else _select_mark(states, rules)
+        found = (results[symbol], "0") if symbol in results else _select_mark(states)
         if found is not None:
             price, volume = map(Decimal, found)
             marks.append(Mark(definition.base_asset, definition.quote_asset, price, volume, is_listed))
     return marks
 
 
-def _select_mark(states: Sequence[InstrumentState], rules: Rules) -> tuple[str, str] | None:
+def _select_mark(states: Sequence[InstrumentState]) -> tuple[str, str] | None:
     """Return the price and volume of an instrument's mark. `states` has its state in each partition, oldest first.
 
     After the instrument has moved to another partition, the old mark applies until the new partition has traded as much
     volume as the old mark is based on. A trade of one lot therefore cannot replace it.
     """
-    if not rules.publishes_marks:  # an upgrade is in progress
-        trades = states[-1].summary.trades
-        return (price_text(trades[-1].price, trades[-1].units), "0") if trades else None
     selected = None
     for mark in (state.mark for state in states):
         if mark and mark.price is not None and (selected is None or Decimal(mark.traded) >= Decimal(selected[1])):
@@ -410,7 +405,7 @@ class Valuer:
         results = self._list_results()
         if self._prices is None or results != self._results or time.monotonic() >= self._prices_expire:
             started, market = time.thread_time(), self._source.get_market()
-            marks = list_marks(market.partitions.values(), results, self._monitor.entities.rules)
+            marks = list_marks(market.partitions.values(), results)
             currency = select_currency(market.instruments.values())
             record = self._monitor.entities.assets.get(currency)
             scale = DEFAULT_QUOTE_SCALE if record is None else record.asset.scale

@@ -35,7 +35,6 @@ from exchange.records.ledger.operations import (
 )
 from exchange.records.ledger.transactions import Status, Transaction
 from exchange.records.partitions import CLEARING
-from exchange.records.trading.rules import Rules
 from exchange.runtime.fair_queue import FairQueue
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import SECOND_NS, MonotonicSeconds
@@ -155,11 +154,6 @@ class LedgerService:
         return self._view.scales
 
     @property
-    def rules(self) -> Rules:
-        """The rules that the transactor follows."""
-        return self._view.rules
-
-    @property
     def indexes(self) -> LedgerIndexes:
         """The ids of the latest computed, committed and readable transactions.
 
@@ -242,8 +236,6 @@ class LedgerService:
             error = TooLargeError if submissions else InvalidRequestError
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self.check_ready()
-        if Forced in [type(each.operation) for each in submissions] and not self.rules.has_forced_operations:
-            raise UnavailableError(f"force: {Rules.has_forced_operations.requirement}")
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
         if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
             # Let a single freeze skip the queue, and allow it twice the in-flight limit. It is urgent, and must not
@@ -305,8 +297,7 @@ class LedgerService:
 
         for each in submissions:
             operation = each.operation
-            follows = isinstance(operation, FreezeAccount) and (ACCOUNT, operation.account) in earlier
-            if follows and state.rules.has_submission_options:
+            if isinstance(operation, FreezeAccount) and (ACCOUNT, operation.account) in earlier:
                 options = replace(read_options(each), in_order=True)
                 ordered.append(SubmissionWithOptions(operation, each.reference, each.submitter, each.memo, options))
             else:

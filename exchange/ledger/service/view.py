@@ -16,7 +16,6 @@ from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position, Record, StreamPosition
-from exchange.records.trading.rules import Rules
 from exchange.streams.api import History, ReadGapError, StreamClient
 
 
@@ -53,11 +52,6 @@ class LedgerView:
     def scales(self) -> Mapping[str, int]:
         """The number of decimal places of each asset."""
         return self._state.assets
-
-    @property
-    def rules(self) -> Rules:
-        """The rules that the transactor follows."""
-        return self._state.rules
 
     def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:
         """Take durable records that begin at stream position `first`, and return their transactions.

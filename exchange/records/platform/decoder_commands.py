@@ -49,11 +49,10 @@ class DecoderSuspended(Payload, frozen=True, tag=Kind.DECODER_SUSPENDED.value):
 
 
 class FirstReleaseRetired(Payload, frozen=True, tag=Kind.FIRST_RELEASE_RETIRED.value):
-    """Stops release 1.0 from running or activating a decoder.
+    """Has no effect, and is no longer written.
 
-    This works because release 1.0 cannot decode the record, and an unknown command is an error. The record has no other
-    effect. Later releases do not need one like it, because they check the venue's rules before an activation (decision
-    157).
+    Releases 1.1 to 2.0 wrote it when they upgraded a venue of release 1.0. That release cannot decode it, and so could
+    not activate a decoder afterwards.
     """
 
     who: str

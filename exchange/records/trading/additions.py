@@ -1,7 +1,7 @@
 """Keeps new keys and values of entities out of the log until every process can read them (decision 157).
 
 A process of an earlier release cannot decode a record with a key that it does not know. It would skip that record, and
-the rest of the record's plan. So each key that was added after release 1.0 is annotated with `Since`. An entity may use
+the rest of the record's plan. So each key that the previous release lacks is annotated with `Since`. An entity may use
 the key only once the venue has switched to the rules of the release that added it.
 
 tests/golden/releases/test_releases.py compares the entities with those of each release, and fails if a `Since` is

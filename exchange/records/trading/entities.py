@@ -4,7 +4,7 @@ One struct describes an entity everywhere: in the config file, in the body of a 
 fields hold the values as the operator wrote them, such as "0.05". Properties convert those to integers. No entity
 contains a password or a hash, so all of them are safe to show.
 
-A key that was added after release 1.0 is annotated with `Since` (CONTRIBUTING.md, Adding a key to an entity).
+A key that the previous release lacks is annotated with `Since` (CONTRIBUTING.md, Adding a key to an entity).
 """
 
 import re
@@ -18,8 +18,6 @@ from msgspec import Meta, structs
 
 from exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
 from exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
-from exchange.records.trading.additions import Since
-from exchange.records.trading.rules import Rules
 from exchange.runtime.patterns import matching
 from exchange.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
@@ -189,19 +187,19 @@ class Instrument(Table, frozen=True, kw_only=True):
     price_band: _Percent | None = None
     base: Symbol | None = None
     quote: Symbol | None = None
-    price_protection: Annotated[_Protection, Since(Rules.RELEASE_1_2, only=lambda it: it.endswith("%"))] | None = None
+    price_protection: _Protection | None = None
     reference_price: DecimalText | None = None
     volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
     min_notional: _Notional | None = None
     maker_fee: _Rate | None = None
     taker_fee: _Rate | None = None
     cash_settled: bool = False
-    max_price: Annotated[DecimalText, Since(Rules.RELEASE_1_1)] | None = None
-    max_position: Annotated[Quantity, Since(Rules.RELEASE_1_1)] | None = None
-    description: Annotated[_Description, Since(Rules.RELEASE_1_1)] | None = None
-    closes_at: Annotated[_Moment, Since(Rules.RELEASE_1_1)] | None = None
-    min_settlement_delay_s: Annotated[_Delay, Since(Rules.RELEASE_1_2)] | None = None
-    fee_basis: Annotated[FeeBasis, Since(Rules.RELEASE_1_2)] | None = None
+    max_price: DecimalText | None = None
+    max_position: Quantity | None = None
+    description: _Description | None = None
+    closes_at: _Moment | None = None
+    min_settlement_delay_s: _Delay | None = None
+    fee_basis: FeeBasis | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
@@ -372,8 +370,8 @@ class Participant(Table, frozen=True, kw_only=True):
     credit_lines: _Amounts = {}
     opening_balances: _Amounts = {}
     leaderboard: bool = False
-    self_trade_prevention: Annotated[SelfTradePrevention, Since(Rules.RELEASE_1_1)] | None = None
-    display_name: Annotated[_DisplayName, Since(Rules.RELEASE_1_1)] | None = None
+    self_trade_prevention: SelfTradePrevention | None = None
+    display_name: _DisplayName | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)
@@ -441,10 +439,7 @@ class Session(Table, frozen=True, kw_only=True):
     ] = ()
     scope_sessions: Annotated[tuple[Name, ...], Meta(description="order-entry sessions, in brackets")] = ()
     feed_heartbeat_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")] = 0
-    dialect: Annotated[
-        Literal["strict", "quickfixj", "quickfixn", "extended"],
-        Since(Rules.RELEASE_1_2, only=lambda dialect: dialect == "quickfixn"),
-    ] = "strict"
+    dialect: Literal["strict", "quickfixj", "quickfixn", "extended"] = "strict"
     addresses: Annotated[tuple[str, ...], Meta(description=_NETWORKS_TEXT)] = ()
     versions: Annotated[
         tuple[Literal["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"], ...],
@@ -464,7 +459,7 @@ class Session(Table, frozen=True, kw_only=True):
     reset_notice_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")] = 0
     password_change: bool = False
     read_only: bool = False
-    occasional_reader: Annotated[bool, Since(Rules.RELEASE_1_2)] = False
+    occasional_reader: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         keys = list_keys(Session)
@@ -545,7 +540,7 @@ class Token(Table, frozen=True, kw_only=True):
     """
 
     name: Name
-    role: Annotated[TokenRole, Since(Rules.RELEASE_1_2, only=lambda role: role == "onboarding")]
+    role: TokenRole
     accounts: (
         Annotated[
             tuple[Annotated[str, matching("[!-~]{1,128}")], ...],
@@ -554,7 +549,7 @@ class Token(Table, frozen=True, kw_only=True):
         | None
     ) = None
     participant: _Owner | None = None
-    shared_references: Annotated[bool, Since(Rules.RELEASE_1_1)] = False
+    shared_references: bool = False
 
     def find_problems(self) -> Iterator[Problem]:
         if self.shared_references and self.readable_accounts is not None:

@@ -22,8 +22,8 @@ RULES = "rules"
 class RuleChange:
     """A row of `RuleHistory`: a change of behaviour, and the release whose rules introduced it, such as `1.5`.
 
-    This is a descriptor. `state.rules.has_news` is a bool: whether the venue's rules include the change.
-    `Rules.has_news`, on the class, is the row itself.
+    This is a descriptor. `state.rules.has_close_outs` is a bool: whether the venue's rules include the change.
+    `Rules.has_close_outs`, on the class, is the row itself.
     """
 
     def __init__(self, release: str) -> None:
@@ -44,8 +44,8 @@ class RuleChange:
         return is_included
 
     def __bool__(self) -> bool:
-        # `if Rules.has_news:` is an easy typo for `if rules.has_news:`. Without this error it would always be true, and
-        # would apply the new rule to old logs too.
+        # `if Rules.has_close_outs:` is an easy typo for `if rules.has_close_outs:`. Without this error it would always
+        # be true, and would apply the new rule to old logs too.
         raise TypeError(f"Rules.{self._name} is a row of the table; ask a venue's rules, as in `rules.{self._name}`")
 
     @property
@@ -60,10 +60,11 @@ class RuleChange:
 
 
 class RuleHistory:
-    """Every change of the rules, oldest first. A row never changes once it is released.
+    """Every change of the rules, oldest first. A row's meaning never changes once it is released.
 
     Each row's docstring gives the new behaviour, and then the behaviour under earlier rules. A new key of an entity
-    needs no row, because it is declared with `Since` (`additions.py`).
+    needs no row, because it is declared with `Since` (`additions.py`). A row that only holds back a new record is
+    deleted once no venue can be open without it.
     """
 
     # Release 1.1: the matcher
@@ -153,18 +154,8 @@ class RuleHistory:
 
     For this, the ledger records which symbol partition must deliver these reports. Before, members were not told.
     """
-    has_submission_options = RuleChange("1.1")
-    """A submission can have options, such as its creation time or a shared reference.
 
-    Before, submissions had no options.
-    """
-    has_forced_operations = RuleChange("1.1")
-    """An operation can be submitted with `force`, which lets it debit a blocked account.
-
-    Before, no operation could be forced.
-    """
-
-    # Release 1.1: market data and the operator
+    # Release 1.1: market data
 
     publishes_marks = RuleChange("1.1")
     """Market data publishes a mark for each instrument, which valuations use as its price.
@@ -173,16 +164,6 @@ class RuleHistory:
     """
     publishes_halt_reasons = RuleChange("1.1")
     """Market data publishes the operator's reason for a halt. Before, the reason was only an internal note."""
-    has_news = RuleChange("1.1")
-    """The operator can send news to members. Before, the venue had no record for news."""
-    has_joining = RuleChange("1.1")
-    """Anyone who has a join code can become a participant. Before, only the operator added participants."""
-    activation_checks_rules = RuleChange("1.1")
-    """`ordinal admin activate` refuses to run if the venue's rules are newer than the command's own release.
-
-    Before, the command did not check the rules. To stop that older command, an upgrade from the rules of release 1.0
-    publishes a FirstReleaseRetired record. Release 1.0 cannot decode that record, and so cannot activate a decoder.
-    """
 
     # Release 1.2
 
@@ -206,18 +187,11 @@ class RuleHistory:
 
     Before, the instrument's records just stopped, without a notice.
     """
-    has_payment_controls = RuleChange("1.2")
-    """The operator can withdraw an announced result. The log records the payment's delay, and whether it is held.
-
-    Before, a result could not be withdrawn, and the log had no PaymentDelaySet or PaymentHeld.
-    """
     sends_contract_notices = RuleChange("1.2")
     """Members get news when a contract's terms or its announced result change.
 
     Before, the venue sent no news about these changes.
     """
-    has_instrument_defaults = RuleChange("1.2")
-    """The reference data can hold default settings for new instruments. Before, it had no record for them."""
 
     # Release 1.3
 
@@ -225,11 +199,6 @@ class RuleHistory:
     """A status request can find an order by its ClOrdID alone.
 
     Before, the request also had to give the order's symbol and side.
-    """
-    forgets_cl_ord_ids_by_age = RuleChange("1.3")
-    """Matchers receive the limit `remembered_order_days`, and forget ClOrdIDs that are older than that.
-
-    Before, a matcher forgot a ClOrdID only when enough newer ones had followed it.
     """
 
     # Release 1.4

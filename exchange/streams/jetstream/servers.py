@@ -30,7 +30,7 @@ from exchange.runtime.tasks import start_awaited
 from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from exchange.streams.api import StreamClientError
 from exchange.streams.jetstream.log_info import INFO_API, LogInfo
-from exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
+from exchange.streams.jetstream.subjects import Subjects
 from exchange.telemetry.log import logger
 
 PING_INTERVAL_S = 0.5
@@ -303,10 +303,6 @@ class ServerChooser:
             # config. Ignore that. A CLI command may run with a config that has an extra partition, for which the
             # servers grant no permission. The command can still work if it does not use that partition.
             pass
-        elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # The server has denied a request for a stream's latest message (`sample_stream`). A server config from
-            # before release 1.5 lacks that permission. Only warn, because the process can work without the answer.
-            log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
             self._on_denied(StreamClientError(f"NATS user {self._process}: {violation}; {remedy}"))

@@ -590,8 +590,7 @@ class LocalClient(asyncio.Protocol):
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted, preempts
-        # The empty last field is unused, but a sequencer of release 1.5 requires it.
-        self._send(control_frame(FrameType.OWN, *fields, ""))
+        self._send(control_frame(FrameType.OWN, *fields))
 
     def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:
         if isinstance(reply, replies.Failed) and reply.code in _CLAIM_REJECTIONS:

@@ -30,7 +30,7 @@ _CREDIT_STREAMS = (CREDIT, trade_tape.STREAM, TRADES_PREFIX, TRANSACTIONS)
 
 def list_affected(state: VenueState, decoder: str, record: Record) -> list[str]:
     """Return the credit-checked participants whose budgets would be wrong if `decoder` skipped this record."""
-    if decoder not in _CREDIT_DECODERS or not state.rules.suspends_budgets:
+    if decoder not in _CREDIT_DECODERS:
         return []
     checked = [name for name, each in state.participants.items() if each.participant.credit_check]
     decoded = try_decode(decode_record, record.payload)

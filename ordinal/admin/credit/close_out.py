@@ -22,7 +22,6 @@ from exchange.records.trading.entities import (
 from exchange.records.trading.ids import format_order_id
 from exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
 from exchange.records.trading.order_entry import Side
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import (
     CommandRejected,
     InputRejected,
@@ -71,8 +70,6 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
         state = await context.writer.log.update(peer)
         find_participant(state, name)
         partition = find_instrument(state, body.symbol).partition
-        if not state.rules.has_close_outs:
-            raise ApiError("conflict", f"close-out: {Rules.has_close_outs.requirement}")
         if not state.participants[name].participant.credit_check:
             raise ApiError("conflict", f"{name} is not credit-checked, so it is never overdrawn")
         # Open the close-out stream in every partition, as a lock, so that only one close-out runs at a time. Two

@@ -32,7 +32,6 @@ from exchange.records.trading.entities import (
     find_token_name,
 )
 from exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
 from exchange.streams.api import LogError
@@ -391,9 +390,6 @@ async def _shift_reference_price(context: Context, peer: OperatorPeer, instrumen
     """
     if (ticks := instrument.reference_ticks) is None:
         return
-    if not context.writer.log.state.rules.operator_price_moves_band:
-        requirement = Rules.operator_price_moves_band.requirement
-        raise ApiError("conflict", f"reference_price: moving the price band {requirement}")
     price = price_text(ticks - 1 if ticks > 1 else ticks + 1, instrument.units)
     wanted = Wanted(Entities(instruments=(structs.replace(instrument, reference_price=price),)))
     await publish_plan(context, peer, (await _plan(context, peer, wanted, why)).records)

@@ -28,7 +28,6 @@ from exchange.records.trading.reference_data import (
     ParticipantJoined,
     RefdataRecord,
 )
-from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
 from exchange.telemetry.log import logger
@@ -208,8 +207,6 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
         )
     async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
-        if not state.rules.has_joining:
-            raise InvalidKeysError([Problem("joining", Rules.has_joining.requirement, is_conflict=True)])
         code = code or (generate_code() if state.joining is None else state.joining.join_code)
         record = JoiningOpened(_read_keys(context, body), code, body.max_participants, context.who, body.why)
         if problems := list(check_additions("participant", record.participant, state.rules)):

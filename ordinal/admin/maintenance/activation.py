@@ -7,7 +7,7 @@ it.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,7 +37,7 @@ from ordinal.admin.maintenance.replicas import (
 )
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
 from ordinal.admin.plans.rules import adopt_latest_rules, check_upgrade_supported
-from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.plans.writer import VenueWriter, refuse_outdated
 from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import FindTakeover
 from ordinal.config.deployment import Deployment
@@ -65,47 +65,53 @@ class ReplicaPair(NamedTuple):
         return f"{self.kind} of {self.partition}"
 
 
-async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = False) -> None:
+async def activate_installed(
+    venue: Venue, data_dir: Path, only_new: bool = False, lost_nodes: Collection[str] = ()
+) -> None:
     """Activate every installed decoder version that is not active yet, and then the latest rules if they can apply.
 
-    With `only_new`, activate only decoders that have never had an active version. Raises CheckFailedError if another
-    version is running, or if a version cannot take over.
+    With `only_new`, activate only decoders that have never had an active version. The replicas on `lost_nodes` count as
+    killed. Raises CheckFailedError if another version is running, or if a version cannot take over.
     """
     async with operator_peer(venue, data_dir) as peer:
-        await peer.open(COMMAND, STREAM)
-        decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
-        if any(not decisions_about(*pair, decision_records).version_ranges for pair in _pairs(venue)):
-            await asyncio.to_thread(check_input_retained, venue, data_dir)
-        activated, queries = [], LogQueries(Deployment(venue, data_dir))
-        for pair in _pairs(venue):
-            active = decisions_about(*pair, decision_records).version
-            if active != pair.installed_version(venue) and (active is None or not only_new):
-                replicas = await _fetch_replicas(venue, peer.statuses, pair, needs_all_nodes=active is not None)
-                # Only a running replica of another version prevents the activation. A replica with the installed
-                # version, as in a container that has just started, publishes nothing until that version is active.
-                running = [
-                    role
-                    for role, replica in replicas.items()
-                    if replica
-                    and not replica.status.stopped
-                    and replica.status.version != pair.installed_version(venue)
-                ]
-                if running and active is not None:  # with no active version, the replicas are about to pause
-                    arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
-                    command = format_command("admin", f"activate {arguments}")
-                    raise CheckFailedError(f"{running[0]} is not running the installed version; run: {command}")
-                activated.append(await _build_activation(queries, pair, CONFIG, "installed"))
-        await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
-        for activation in activated:
-            log.info(
-                "version activated",
-                decoder=activation.decoder,
-                partition=activation.partition,
-                position=activation.position,
-                version=activation.version,
-            )
+        await activate_decoders(peer, only_new, lost_nodes)
         if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir), is_start=True):
             log.warning("earlier rules apply", reason=reason)
+
+
+async def activate_decoders(peer: OperatorPeer, only_new: bool = False, lost_nodes: Collection[str] = ()) -> None:
+    """Do what `activate_installed` does, except for the rules."""
+    venue, data_dir = peer.venue, peer.data_dir
+    await peer.open(COMMAND, STREAM)
+    decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
+    if any(not decisions_about(*pair, decision_records).version_ranges for pair in _pairs(venue)):
+        await asyncio.to_thread(check_input_retained, venue, data_dir)
+    activated, queries = [], LogQueries(Deployment(venue, data_dir))
+    for pair in _pairs(venue):
+        active = decisions_about(*pair, decision_records).version
+        if active != pair.installed_version(venue) and (active is None or not only_new):
+            replicas = await _fetch_replicas(venue, peer.statuses, pair, active is not None, lost_nodes)
+            # Only a running replica of another version prevents the activation. A replica with the installed
+            # version, as in a container that has just started, publishes nothing until that version is active.
+            running = [
+                role
+                for role, replica in replicas.items()
+                if replica and not replica.status.stopped and replica.status.version != pair.installed_version(venue)
+            ]
+            if running and active is not None:  # with no active version, the replicas are about to pause
+                arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
+                command = format_command("admin", f"activate {arguments}")
+                raise CheckFailedError(f"{running[0]} is not running the installed version; run: {command}")
+            activated.append(await _build_activation(queries, pair, CONFIG, "installed"))
+    await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
+    for activation in activated:
+        log.info(
+            "version activated",
+            decoder=activation.decoder,
+            partition=activation.partition,
+            position=activation.position,
+            version=activation.version,
+        )
 
 
 def list_activations(venue: Venue, history: History) -> list[DecoderActivated]:
@@ -123,11 +129,11 @@ def list_activations(venue: Venue, history: History) -> list[DecoderActivated]:
 
 
 async def _fetch_replicas(
-    venue: Venue, client: StatusClient, pair: ReplicaPair, needs_all_nodes: bool, lost_node: str | None = None
+    venue: Venue, client: StatusClient, pair: ReplicaPair, needs_all_nodes: bool, lost_nodes: Collection[str]
 ) -> dict[str, RunningReplica | None]:
     """Call `fetch_replica_status`. If a node does not respond, add to the error how to activate without that node."""
     try:
-        return await fetch_replica_status(venue, client, *pair, needs_all_nodes, lost_node)
+        return await fetch_replica_status(venue, client, *pair, needs_all_nodes, lost_nodes)
     except SilentNodeError as error:
         arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --lost-node {error.node}"
         command = format_command("admin", f"activate {arguments} --why TEXT")
@@ -206,11 +212,13 @@ async def activate(
     """
     venue, data_dir = peer.venue, peer.data_dir
     pairs = _affected_pairs(venue, pair, version)
+    lost_nodes = () if lost_node is None else (lost_node,)
     if lost_node is not None:
-        await _check_node_silent(venue, peer.statuses, lost_node)
+        await check_node_silent(venue, peer.statuses, lost_node)
         why = f"{why} (node {lost_node} is lost)"
     state = await VenueWriter(venue, data_dir).log.update(peer)  # fails for rules that this release does not know
     await check_upgrade_supported(peer, state)
+    refuse_outdated(venue, state)
     await peer.open(COMMAND, STREAM)  # locks out other operators
     decision_records = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
     before = {affected: decisions_about(*affected, decision_records) for affected in pairs}
@@ -219,7 +227,7 @@ async def activate(
     ]
     if pair not in replaced:
         raise UsageError(f"--version: {version} is already active; install another version first")
-    running = await _replica_start_times(venue, peer.statuses, replaced, lost_node)
+    running = await _replica_start_times(venue, peer.statuses, replaced, lost_nodes)
     await peer.publish(COMMAND, STREAM, [encode(DecoderSuspended(*affected, who, why)) for affected in replaced])
     try:
         await _wait_until_restarted(venue, peer.statuses, replaced, running)
@@ -242,7 +250,7 @@ async def activate(
     return "\n".join(summary)
 
 
-async def _check_node_silent(venue: Venue, client: StatusClient, node: str) -> None:
+async def check_node_silent(venue: Venue, client: StatusClient, node: str) -> None:
     """Raise UsageError unless `node` is a node of the venue, and does not respond."""
     if node not in venue.nodes:
         remedy = f"allowed: {', '.join(venue.nodes)}" if venue.nodes else "omit it, as the venue is not a cluster"
@@ -273,7 +281,7 @@ def _affected_pairs(venue: Venue, pair: ReplicaPair, version: str) -> list[Repli
 
 
 async def _replica_start_times(
-    venue: Venue, client: StatusClient, pairs: list[ReplicaPair], lost_node: str | None = None
+    venue: Venue, client: StatusClient, pairs: list[ReplicaPair], lost_nodes: Collection[str]
 ) -> dict[str, int]:
     """Return the process start time of each replica that must exit, by role.
 
@@ -283,7 +291,7 @@ async def _replica_start_times(
         role: replica.started
         for pair in pairs
         for role, replica in (
-            await _fetch_replicas(venue, client, pair, needs_all_nodes=True, lost_node=lost_node)
+            await _fetch_replicas(venue, client, pair, needs_all_nodes=True, lost_nodes=lost_nodes)
         ).items()
         if replica is not None
         and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)

@@ -1,5 +1,6 @@
 """Fetches the status of a decoder's replicas, for activation and quarantine."""
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 from msgspec import ValidationError
@@ -33,14 +34,14 @@ async def fetch_replica_status(
     kind: str,
     partition: str,
     needs_all_nodes: bool = False,
-    lost_node: str | None = None,
+    lost_nodes: Collection[str] = (),
 ) -> dict[str, RunningReplica | None]:
     """Return each replica's status by role, or None if it is not running or its node does not respond.
 
     Raises UnreachableError if a process exists but gives no valid status, because its state is then unknown.
 
     With `needs_all_nodes`, raises SilentNodeError if a node does not respond, because that node may be cut off and
-    still running. The exception is `lost_node`, which the operator has declared to be off.
+    still running. The exceptions are `lost_nodes`, which the operator has declared to be off.
     """
     replicas: dict[str, RunningReplica | None] = {}
     for process in venue.processes_running("decoders"):
@@ -55,7 +56,7 @@ async def fetch_replica_status(
             except ValidationError as error:
                 raise UnreachableError(f"{process.name} sent a malformed status ({error}); stop it first") from error
             except (OSError, ValueError) as error:
-                if needs_all_nodes and isinstance(error, NodeUnreachableError) and process.node != lost_node:
+                if needs_all_nodes and isinstance(error, NodeUnreachableError) and process.node not in lost_nodes:
                     raise SilentNodeError(f"{process.name} {reason_of(error)}", str(process.node)) from error
                 replicas[str(role)] = None
             else:

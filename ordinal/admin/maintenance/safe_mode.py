@@ -31,12 +31,18 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
 
     The caller must claim the plan log before this call, and reconcile the partitions after it.
     """
+    if record := await record_safe_mode(peer, writer, attribution):
+        await tell_members(peer, writer, record)
+
+
+async def record_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> SafeModeSet | None:
+    """Commit the record that enters safe mode, and return it. Return None if the venue is in safe mode."""
     if writer.log.state.safe_mode is not None:
-        return
+        return None
     record = SafeModeSet(active=True, who=attribution.who, why=attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])
-    await tell_members(peer, writer, record)
+    return record
 
 
 async def tell_members(peer: OperatorPeer, writer: VenueWriter, record: SafeModeSet) -> None:

@@ -30,7 +30,7 @@ class Notice(NamedTuple):
 
 def write_notices(state: VenueState, record: object) -> Iterator[Notice]:
     """Yield the news about a record of the plan log. `state` is the venue's state before that record."""
-    if not state.rules.sends_contract_notices:  # an earlier release cannot read NoticesSent
+    if not state.rules.sends_contract_notices:  # no NoticesSent follows older plans, whose news would seem unsent
         return
     match record:
         case InstrumentSet(new) if new.symbol in state.instruments:
@@ -62,7 +62,7 @@ async def publish_notices(peer: OperatorPeer, state: VenueState, notices: Sequen
     This does not wait for delivery, because no user partitioner runs yet while the venue starts.
     """
     venue = peer.venue
-    if notices and venue.symbol_partitions and state.rules.has_news:
+    if notices and venue.symbol_partitions:
         partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
         items = [
             NewsPublished(

@@ -37,7 +37,6 @@ from exchange.records.trading.entities import (
 )
 from exchange.records.trading.reference_data import (
     CONFIG,
-    REMEMBERED_ORDER_DAYS,
     REMEMBERED_TRADES,
     AccountSet,
     AssetSet,
@@ -58,7 +57,7 @@ from exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from exchange.records.trading.rules import FIRST_RULES, RULES, RuleChange, Rules
+from exchange.records.trading.rules import FIRST_RULES, RULES, Rules
 from exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from exchange.runtime.times import SECOND_NS, UtcNs, UtcSeconds
 from gateway.sessions.credentials import TOKEN_HASH_PREFIX
@@ -245,14 +244,6 @@ class _Planner:
             message = f"changed to {format_setting(new)}; must keep the published value {format_setting(old)}{remedy}"
             self._problems.append(Problem(key, message, is_conflict=True))
 
-    def _require_rules(self, change: RuleChange, key: str) -> None:
-        """Reject a new kind of record or of change, unless the venue has adopted the rules that introduce it.
-
-        A new key of an entity does not need this call. It is annotated with `Since`, which `_check_readable` checks.
-        """
-        if max(self._state.rules, self._wanted.rules) < change.since:
-            self._problems.append(Problem(key, change.requirement, is_conflict=True))
-
     def _set_rules(self, rules: Rules) -> None:
         """Adopt new rules.
 
@@ -292,7 +283,6 @@ class _Planner:
 
     def _set_instrument_defaults(self, new: InstrumentDefaults) -> None:
         if changes := _describe("instrument_defaults", self._state.instrument_defaults, new):
-            self._require_rules(Rules.has_instrument_defaults, "instrument_defaults")
             self._add(InstrumentDefaultsSet(new), changes)
 
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
@@ -321,14 +311,13 @@ class _Planner:
             self._add(structs.replace(record, halted=True), [Change(key, "listed again, halted"), *changes])
             return
         for name in list_reworded(old, new):
-            self._require_rules(Rules.rewording_cancels_orders, f"{key}.{name}")
             self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
         # Keep `halted` from the earlier listing. A partition that has not received that listing yet gets only this
         # record, and must still start the instrument halted.
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
-        self._plan.notes += _describe_reference(old, new, self._state.rules, forgets_trades=bool(halting))
+        self._plan.notes += _describe_reference(old, new, forgets_trades=bool(halting))
 
     def _delist(self, symbol: str) -> None:
         self._problems += check_one_of("instrument", symbol, self._state.instruments)
@@ -361,12 +350,11 @@ class _Planner:
             self._add(structs.replace(delisted, repeats=delisted.repeats + 1), [Change(key, "settled again")])
 
     def _announce(self, symbol: str, price: str, settles_at: UtcNs) -> None:
-        self._require_rules(Rules.publishes_contract_terms, "after_s")
         if not self._facts.monitors:
             remedy = "add one, or settle at once, without a min_settlement_delay_s"
             message = f"needs a process with the role `monitor`, which makes the payment; {remedy}"
             self._problems.append(Problem("after_s", message, is_conflict=True))
-        if self._wanted.settlement_delay_s and self._state.rules.has_payment_controls:
+        if self._wanted.settlement_delay_s:
             self._plan.records.append(PaymentDelaySet(symbol, self._wanted.settlement_delay_s))
         action = f"announced at {price}, to be paid at {time_text(settles_at)}"
         self._add(ResultAnnounced(symbol, price, settles_at), [Change(f"instrument[{symbol}]", action)])
@@ -378,10 +366,6 @@ class _Planner:
             message = "has no announced result" if paid is None else f"was settled at {paid}, which is final"
             if symbol not in state.withdrawn:
                 self._problems.append(Problem(key, message, is_conflict=True))
-        elif not state.rules.has_payment_controls:
-            remedy = "announce the result again with a longer delay"
-            message = f"{Rules.has_payment_controls.requirement}. Until then, {remedy}"
-            self._problems.append(Problem("withdraw-result", message, is_conflict=True))
         else:
             changes = [Change(key, f"result {result.price} withdrawn")]
             self._add(ResultWithdrawn(symbol, result.price, result.settles_at), changes)
@@ -494,15 +478,9 @@ class _Planner:
                 self._plan.records.append(SessionSet(session, password_hash))
 
 
-def _describe_reference(old: Instrument, new: Instrument, rules: Rules, forgets_trades: bool) -> list[str]:
+def _describe_reference(old: Instrument, new: Instrument, forgets_trades: bool) -> list[str]:
     """Return a note if the price band will be centered on another price than the operator may expect."""
-    if new.price_band is None:
-        return []
-    if not rules.operator_price_moves_band:
-        is_new = new.reference_price not in (None, old.reference_price)
-        requirement = Rules.operator_price_moves_band.requirement
-        return [f"{new.symbol}: moving the price band {requirement}"] if is_new else []
-    if not forgets_trades or new.reference_price != old.reference_price:
+    if new.price_band is None or not forgets_trades or new.reference_price != old.reference_price:
         return []
     effect = "is off" if new.reference_price is None else f"measures from {new.reference_price}"
     return [f"the price band of {new.symbol} {effect} until its next trade; set a current reference_price"]
@@ -612,10 +590,7 @@ def find_missing_records(
     # The record that enters safe mode comes first, and the record that ends it comes last. A calendar or a participant
     # in between could otherwise make the matcher uncross an auction.
     records: list[RefdataRecord] = [venue.safe_mode] if venue.safe_mode and not held.safe_mode else []
-    # Withhold this limit until the rules support it. An older matcher would ignore it, and its checkpoint would then
-    # disagree with a later replay.
-    withheld = set() if venue.rules.forgets_cl_ord_ids_by_age else {REMEMBERED_ORDER_DAYS}
-    records += _find_missing_limits(venue, held, _MATCHER_LIMITS - withheld)
+    records += _find_missing_limits(venue, held, _MATCHER_LIMITS)
     if (venue.calendar.calendar, venue.calendar.zone) != (held.calendar.calendar, held.calendar.zone):
         is_initial = held.calendar is DEFAULT_CALENDAR and not held.last_settings
         records.append(structs.replace(venue.calendar, initial=is_initial))

@@ -92,7 +92,7 @@ def plan_due_results(
         earliest = up_since + min(delay_s, RECOVERY_S) * SECOND_NS
         was_held = isinstance(result, PaymentHeld) or result.settles_at <= held_until
         if is_held:
-            if state.rules.has_payment_controls and not isinstance(result, PaymentHeld):
+            if not isinstance(result, PaymentHeld):
                 records.append(PaymentHeld(result.symbol, result.price, result.settles_at, result.who, result.why))
         elif was_held or now - result.settles_at > LATEST_PAYMENT_S * SECOND_NS:
             records.append(restart_delay(state, result, now))

@@ -1,14 +1,13 @@
 """Adopts the latest rules after an upgrade, once every process can read the new records (decision 157)."""
 
 import asyncio
+from collections.abc import Sequence
 
 from exchange.decoding.decisions import decisions_about
 from exchange.hosting.releases import find_old_processes, reads_records
 from exchange.hosting.status_client import NodeUnreachableError, StatusClient
-from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
-from exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
-from exchange.records.trading.reference_data import CONFIG
+from exchange.records.platform.decoder_commands import STREAM, decode_decision
 from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from exchange.telemetry.log import logger
@@ -44,19 +43,18 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_star
     if steps := await _list_missing_steps(peer, is_start):
         problem = f"the rules of release {state.rules.release} still apply"
         return f"{problem}; those of {LATEST_RULES.release} follow once you {', '.join(steps)}"
-    why = f"rules of release {LATEST_RULES.release}"
-    # The `activate` command of release 1.0 does not read the plan log, so lock it out with a record that it cannot
-    # decode.
-    if not state.rules.activation_checks_rules:
-        await peer.open(COMMAND, STREAM)
-        await peer.publish(COMMAND, STREAM, [encode(FirstReleaseRetired(CONFIG, why))], repeatable=True)
     await writer.claim(peer)
-    plan = await writer.plan(Wanted(rules=LATEST_RULES), why=why)
-    await writer.commit(peer, plan.records)
+    await commit_latest_rules(peer, writer)
     await writer.reconcile(peer)
-    if plan.records:  # otherwise another node was first
-        log.info("rules adopted", release=LATEST_RULES.release)
     return None
+
+
+async def commit_latest_rules(peer: OperatorPeer, writer: VenueWriter) -> None:
+    """Commit the latest rules, unless another node was first. The caller must have claimed the plan log."""
+    plan = await writer.plan(Wanted(rules=LATEST_RULES), why=f"rules of release {LATEST_RULES.release}")
+    await writer.commit(peer, plan.records)
+    if plan.records:
+        log.info("rules adopted", release=LATEST_RULES.release)
 
 
 async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
@@ -71,23 +69,20 @@ async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
         installed = venue.decoders[kind].factory(partition).version
         if decisions_about(kind, partition, decisions).version != installed:
             activations[kind, partition] = f"activate {kind} {partition} --version {installed}"
+    readers = [name for name, process in venue.processes.items() if reads_records(process.services)]
+    # Gateways come first, so that members try the new release while the operator can still roll back.
+    readers.sort(key=lambda name: "gateway" not in venue.processes[name].services)
     steps = []
-    for name, step in (await _find_process_steps(peer, includes_stopped=not is_start)).items():
+    for name, step in (await find_process_steps(peer.statuses, readers, includes_stopped=not is_start)).items():
         steps += [activations.get((role.kind, str(role.partition)), "") for role in venue.processes[name].roles]
         steps.append(step)
     return [*dict.fromkeys(filter(None, steps))]
 
 
-async def _find_process_steps(peer: OperatorPeer, includes_stopped: bool) -> dict[str, str]:
-    """Return the remaining upgrade step, or "", for each process that reads records.
-
-    Gateways come first, so that members try the new release while the operator can still roll back.
-    """
-    processes = peer.venue.processes
-    readers = [name for name, process in processes.items() if reads_records(process.services)]
-    readers.sort(key=lambda name: "gateway" not in processes[name].services)
-    steps = await asyncio.gather(*(_find_step_for_process(peer.statuses, name, includes_stopped) for name in readers))
-    return dict(zip(readers, steps, strict=True))
+async def find_process_steps(client: StatusClient, names: Sequence[str], includes_stopped: bool) -> dict[str, str]:
+    """Return the remaining upgrade step, or "", for each of these processes."""
+    steps = await asyncio.gather(*(_find_step_for_process(client, name, includes_stopped) for name in names))
+    return dict(zip(names, steps, strict=True))
 
 
 async def _find_step_for_process(client: StatusClient, name: str, includes_stopped: bool) -> str:

@@ -16,7 +16,7 @@ def shares_by_default(state: VenueState, name: str, role: object) -> bool:
     It is true for a token that gets the right to move funds. A token that has this right already keeps its setting. It
     is false for all other tokens, which could otherwise read the references of those that move funds.
     """
-    if role not in SUBMITTER_ROLES or (not state.rules.has_submission_options and not state.is_new):
+    if role not in SUBMITTER_ROLES:
         return False
     old = state.tokens.get(name)
     return old is None or old.token.role not in SUBMITTER_ROLES or old.token.shared_references

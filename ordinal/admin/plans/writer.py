@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec import structs
 
+from exchange.hosting.releases import explain_outdated, is_outdated
 from exchange.records.codec import Payload, encode, try_decode
 from exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
 from exchange.records.partitions import CLEARING, COMMAND
@@ -51,6 +52,12 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 
 WILL_COMPLETE = "The venue will complete it"
+
+
+def refuse_outdated(venue: Venue, state: VenueState) -> None:
+    """Raise UnreachableError if the venue cannot open yet. Its old release may not decode a command's records."""
+    if is_outdated(state):
+        raise UnreachableError(f"{venue.file}: {explain_outdated(state.rules)}; nothing was published")
 
 
 class StreamFold(StreamSummary[VenueState]):
@@ -139,9 +146,11 @@ class VenueWriter:
         """By partition, the lengths of `log.changed` and of the partition's `changed` when the two last agreed."""
 
     async def claim(self, peer: OperatorPeer) -> VenueState:
-        """Fence every other writer, and return the venue's state. Raises UnreachableError."""
+        """Fence every other writer, and return the venue's state. Raises UnreachableError, also for outdated rules."""
         await peer.claim(COMMAND, plans.STREAM)
-        return await self.log.update(peer)
+        state = await self.log.update(peer)
+        refuse_outdated(self._venue, state)
+        return state
 
     async def plan(self, wanted: Wanted, who: str = CONFIG, why: str = "") -> Plan:
         """Plan a change. Raises InvalidKeysError with every problem."""

@@ -25,7 +25,6 @@ from exchange.records.trading.operator_commands import (
     SessionReset,
 )
 from exchange.records.trading.phases import TradingPhase
-from exchange.records.trading.rules import Rules
 from exchange.records.trading.trade_tape import Trade
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
@@ -332,8 +331,6 @@ async def reset_participant_budgets(context: Context, parameters: ByName, body: 
         find_participant(state, name)
         if not context.venue.has_ledger or not context.venue.symbol_partitions:
             raise UsageError("the venue has no credit budgets, which need a market and a ledger")
-        if not state.rules.suspends_budgets:
-            raise ApiError("conflict", f"reset-budgets: {Rules.suspends_budgets.requirement}")
         locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
     return Result(f"budgets of {name} reset: {', '.join(locations)}")
 

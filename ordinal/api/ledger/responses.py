@@ -119,7 +119,7 @@ class Booked(Response, frozen=True):
 
     They include every trade up to the one in `last_trades`, and then as many of the account's busts and corrections as
     `amendments` says. A partition without a last trade has had none booked since `since_ns`, in nanoseconds UTC. That
-    is null until an upgrade from release 1.0 is complete. `last_transaction` is the account's latest one, or 0.
+    can be null while the venue starts. `last_transaction` is the account's latest one, or 0.
     """
 
     balances: Balances

@@ -9,7 +9,7 @@ import re
 import reprlib
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from functools import cache, partial
 from typing import Any, get_args
 
@@ -23,7 +23,6 @@ from exchange.records.codec import MAX_INT, decimal_text
 from exchange.records.ledger import operations as records
 from exchange.records.ledger.names import is_valid_name
 from exchange.records.trading.entities import SYMBOL_PATTERN, Token
-from exchange.records.trading.rules import Rules
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger import operations as api
 from ordinal.http.tokens import check_role
@@ -40,13 +39,11 @@ _NEW_NAMES = {
 }
 
 
-async def convert_batch(
-    batch: Sequence[api.Submission], token: Token, scales: Scales, rules: Rules
-) -> list[records.Submission]:
+async def convert_batch(batch: Sequence[api.Submission], token: Token, scales: Scales) -> list[records.Submission]:
     """Return one record per submission. Raise ApiError, with the index, for the first invalid or forbidden one."""
     converted: list[records.Submission] = []
     convert_options: Callable[[datetime | None, bool], records.SubmissionOptions | None]
-    convert_options = partial(_convert_options, token, rules)
+    convert_options = partial(_convert_options, token)
     if len(batch) > 1:  # the submissions of a batch usually have the same `created_at`
         convert_options = cache(convert_options)
     try:
@@ -90,20 +87,10 @@ async def convert_batch(
     return converted
 
 
-def _convert_options(
-    token: Token, rules: Rules, created_at: datetime | None, has_more: bool
-) -> records.SubmissionOptions | None:
+def _convert_options(token: Token, created_at: datetime | None, has_more: bool) -> records.SubmissionOptions | None:
     """Return the options of a submission, or None if it needs none."""
     if created_at is None and not token.shared_references:
         return None
-    if not rules.has_submission_options:
-        if token.shared_references:
-            raise ApiError("not_ready", f"shared_references: {Rules.has_submission_options.requirement}")
-        # The rules of release 1.0 cannot record `created_at`, but Ordinal's clients always send it. Drop a recent time
-        # instead of rejecting the request. The request is then as safe to retry as it was in release 1.0.
-        if created_at and abs(datetime.now(UTC) - created_at) < timedelta(seconds=records.MAX_CLOCK_LEAD_S):
-            return None
-        raise ApiError("upgrade_incomplete", f"created_at: {Rules.has_submission_options.requirement}")
     if created_at is None:
         return records.SubmissionOptions(shared=True)
     nanoseconds = to_nanoseconds(created_at)

@@ -138,7 +138,7 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     assert context.service is not None
     if context.token.role == "onboarding":
         await _check_only_freezes_a_member(context, body)
-    records = await convert_batch(body, context.token, context.service.scales, context.service.rules)
+    records = await convert_batch(body, context.token, context.service.scales)
     holder, wait = name_holder(context.token), WaitLevel(parameters.wait)
     transactions, provisional = await context.service.submit(records, wait, holder, context.authorize)
     return [present_outcome(transaction, provisional) for transaction in transactions]
@@ -330,7 +330,6 @@ ERROR_CODES = (
     "request_timeout",
     "reference_conflict",
     "not_final",
-    "upgrade_incomplete",
     "safe_mode",
     "history_removed",
     "position_lost",

@@ -14,7 +14,7 @@ def is_booked(reported: Mapping[str, ReportedTrades], booked: Booked) -> bool:
     corrections after it, and the latest settlement.
     """
     if booked.since_ns is None:
-        return True  # the upgrade to release 1.1 has not reached the ledger yet
+        return True  # the transactor has not reached its first rules record yet
     for partition, (fill, amendments, settled) in reported.items():
         if (last := booked.last_trades.get(partition)) is None:
             has_fill = fill is None or fill.transact_time < booked.since_ns

@@ -1,16 +1,13 @@
 """A request that fails admission keeps its possible-duplicate flags, and a replace its terms."""
 
-import pytest
-
-from exchange.records.trading.order_entry import InvalidReplace, RefusedReplace
+from exchange.records.trading.order_entry import RefusedReplace
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.rules import Rules
 from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from gateway.limits import GatewayLimits
 from gateway.order_entry.admission import Throttle, admit
 from gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import ENTERED, FIELDS, SECOND, Reference
-from tests.kit.records import invalid_order, poss_dup_request, rules_set, session_set
+from tests.kit.records import invalid_order, poss_dup_request, session_set
 from tests.kit.wire import NINE_O_CLOCK
 
 
@@ -50,13 +47,9 @@ def test_last_breach_logs_out_even_if_the_order_also_gets_a_session_reject() -> 
     assert [must_log_out for _, must_log_out in results] == [False, False, True]
 
 
-@pytest.mark.parametrize(
-    ("rules", "schema"), [(Rules.RELEASE_1_4, InvalidReplace), (Rules.RELEASE_1_5, RefusedReplace)]
-)
-def test_refused_replace_has_its_new_record_only_when_no_old_process_can_read_it(rules: Rules, schema: type) -> None:
+def test_refused_replace_keeps_its_terms() -> None:
     reference = Reference(ALFA=(1, 2, 1, 0))
-    reference.state.apply(rules_set(rules))
     replace = ApplicationMessage(5, b"G", {tag.encode(): value.encode() for tag, value in FIELDS["G"].items()}, 7)
     session = session_set("CL1").session
     (_, record), _ = admit(RequestConverter({"sym-1": reference}), session, None, replace, 0, 0, stalled=["sym-1"])
-    assert (type(record), record.reject_reason) == (schema, RejectReason.GATE_CLOSED)
+    assert (type(record), record.reject_reason) == (RefusedReplace, RejectReason.GATE_CLOSED)

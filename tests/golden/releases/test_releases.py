@@ -20,6 +20,7 @@ import pytest
 from packaging.version import Version
 
 from exchange.hosting.engine import open_local_history
+from exchange.hosting.releases import PREVIOUS_RELEASE
 from exchange.records.codec import encode
 from exchange.records.registry import decode_record
 from exchange.records.tables import Table, flatten_annotation, list_keys
@@ -133,8 +134,9 @@ def read_choices(rows: list[str]) -> dict[str, set[str]]:
     return {key.strip("`"): set(re.findall("`(.+?)`", types)) for key, types, _ in cells}
 
 
-def test_each_key_and_choice_of_an_entity_waits_for_the_rules_of_its_release(tmp_path: Path) -> None:
+def test_each_key_and_choice_that_the_previous_release_lacks_waits_for_its_rules(tmp_path: Path) -> None:
     pages = [read_tables(unpack(name, tmp_path) / "records.md") for name in RELEASES]
+    previous = RULES.index(PREVIOUS_RELEASE)
     for model in (it for it in Table.__subclasses__() if it.__module__ == entities.__name__):
         released = [read_choices(page.get(model.__name__, [])) for page in pages]
         # The number of releases that lack something is the index of the rules that add it.
@@ -142,12 +144,12 @@ def test_each_key_and_choice_of_an_entity_waits_for_the_rules_of_its_release(tmp
         for name, key in list_keys(model).items():
             key_added = sum(name not in keys for keys in released)
             gates = [gate.rules for gate in list_gates(key) if gate.only is None]
-            expected = [RULES[key_added]] if key_added > model_added else []
+            expected = [RULES[key_added]] if key_added > max(model_added, previous) else []
             assert gates == expected, f"{model.__name__}.{name} needs Since(Rules.{RULES[key_added].name})"
             literals = (part for part in flatten_annotation(key.annotation) if get_origin(part) is Literal)
             for choice in (choice for part in literals for choice in get_args(part)):
                 added = sum(json.dumps(choice) not in keys.get(name, ()) for keys in released)
-                if added > key_added:
+                if added > max(key_added, previous):
                     required = find_required_rules(key, (choice,) if key.is_list else choice)
                     remedy = f"Since(Rules.{RULES[added].name}, only=...)"
                     assert required == RULES[added], f"{model.__name__}.{name} = {choice!r} needs {remedy}"
@@ -277,5 +279,7 @@ async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances
         assert totals == {"USD": "10002549.13", "ALFA": "99870", "GAMA": "99993"}
     venue.assert_no_role_failed()
     venue.assert_no_events("checkpoint rejected")
+    events = [it["event"] for it in venue.events() if it["event"] in ("rules adopted", "venue open")]
+    assert events == ["rules adopted"] * (RULES[RELEASES.index(release.name)] < RULES[-1]) + ["venue open"]
     if has_history:
         assert_audit_passes(config, data)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from exchange.telemetry.status import (
-    Check,
+    Cause,
     ChildStatus,
     Health,
     HostStatus,
@@ -29,22 +29,9 @@ OPEN = {"node": NodeStatus(CHILDREN, open=True, ready=True)}
 READY = ProcessStatus(ready=True)
 DISCONNECTED = ProcessStatus(ready=False, sequencers={"sequencer": LinkStatus(False, "connection refused")})
 DEGRADED = HostStatus({"monitor": MonitorStatus(Health("degraded", ()), ready=True)}, ready=True)
-FAILED = HostStatus(
-    {
-        "monitor": MonitorStatus(
-            Health(
-                "failed",
-                (
-                    Check(
-                        "sym-1", connected=False, caught_up=False, current=False, age_s=0, reason="ticks have stopped"
-                    ),
-                ),
-            ),
-            ready=True,
-        )
-    },
-    ready=True,
-)
+CAUSE = Cause("sym-1", "NO_CLOCK_TICKS", 1, "ticks have stopped")
+FAILED = HostStatus({"monitor": MonitorStatus(Health("failed", (), causes=(CAUSE,)), ready=True)}, ready=True)
+FAILURE = "health is failed\nsym-1 reports NO_CLOCK_TICKS: ticks have stopped\n"
 WITHOUT_LEDGER = HostStatus({}, {"ledger": ServiceFailure("port in use", is_final=True)}, ready=True)
 NOT_READY = "matcher-a is not ready\nsequencer: connection refused\n"
 
@@ -54,13 +41,13 @@ NOT_READY = "matcher-a is not ready\nsequencer: connection refused\n"
     [
         ({"matcher-a": READY}, "matcher-a", 0, "ok\n"),
         ({"matcher-a": DISCONNECTED}, "matcher-a", 1, NOT_READY),
-        ({"monitor": FAILED}, "monitor", 1, "health is failed\nsym-1: ticks have stopped\n"),
+        ({"monitor": FAILED}, "monitor", 1, FAILURE),
         ({"services": WITHOUT_LEDGER}, "services", 1, "services is not ready\nledger: port in use\n"),
         ({}, "matcher-a", 3, "matcher-a does not respond at DATA/run/matcher-a.sock: "),
         ({}, None, 3, "node does not respond at DATA/run/node.sock: "),
         ({"node": NodeStatus(CHILDREN, ready=True)}, None, 1, "DATA: the venue is starting or stopping\n"),
         (OPEN | {"monitor": DEGRADED}, None, 0, "degraded\n"),
-        (OPEN | {"matcher-a": READY, "monitor": FAILED}, None, 1, "health is failed\nsym-1: ticks have stopped\n"),
+        (OPEN | {"matcher-a": READY, "monitor": FAILED}, None, 1, FAILURE),
         (OPEN | {"matcher-a": READY}, None, 3, "monitor does not respond at DATA/run/monitor.sock: "),
         ({"node": NodeStatus(CHILDREN[:1], open=True, ready=True), "matcher-a": DISCONNECTED}, None, 1, NOT_READY),
     ],

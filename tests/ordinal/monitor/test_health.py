@@ -70,15 +70,15 @@ def decoders_of(results: Round, process: str) -> list[DecoderStatus]:
     return status.decoders
 
 
-def test_process_of_release_1_4_that_has_started_later_is_named() -> None:
+def test_process_of_release_1_5_that_has_started_later_is_named() -> None:
     def run_release(known_rules: int, results: Round, now: float) -> None:
         gateway = {"gateway": results["gateway-1"].status}
         results["gateway-1"] = PollResult(HostStatus(gateway, ready=True, known_rules=known_rules), "", now)
 
-    assert evaluate_with(partial(run_release, 6)).status == "ok"
-    health = evaluate_with(partial(run_release, 5))
+    assert evaluate_with(partial(run_release, 7)).status == "ok"
+    health = evaluate_with(partial(run_release, 6))
     assert (health.status, [check.name for check in unhealthy(health)]) == ("degraded", ["installation"])
-    assert unhealthy(health)[0].reason.startswith("release 2.0 cannot run beside release 1.4, which runs in gateway-1;")
+    assert "cannot run beside release 1.5, which runs in gateway-1;" in unhealthy(health)[0].reason
 
 
 def test_idle_venue_is_ok_with_a_check_per_partition_replica_and_gateway() -> None:

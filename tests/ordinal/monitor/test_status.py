@@ -4,7 +4,6 @@ import math
 from io import StringIO
 from typing import Any
 
-import pytest
 from msgspec.structs import asdict
 from rich.console import Console
 
@@ -162,31 +161,6 @@ def test_every_fault_at_once_fits_on_one_screen() -> None:
     lines = show(build_status(health=Health("failed", (), causes=causes), processes=list_processes(15)))
     assert sum(math.ceil(len(line) / 80) for line in lines) <= 23
     assert (lines[3].split(",")[0], lines[3][-11:]) == ("  also: sequencer reports SERVICE_FAILED", "and 43 more")
-
-
-@pytest.mark.parametrize(
-    ("subject", "code", "reason"),
-    [
-        ("matcher-a", "PROCESS_DOWN", "matcher-a is not running"),
-        ("matcher:sym-1", "DECODER_STOPPED", "installed version 18 is not active, 17 is"),
-    ],
-)
-def test_cause_from_a_monitor_of_release_1_5_takes_its_reason_from_the_checks(
-    subject: str, code: str, reason: str
-) -> None:
-    check = Check("matcher:sym-1:a", connected=False, caught_up=False, current=False, age_s=0, reason=reason)
-    health = Health("degraded", (check,), causes=(Cause(subject, code),))
-    assert show(build_status(health=health))[1] == f"  {subject} reports {code}: {reason}"
-
-
-def test_cause_of_a_pair_from_a_monitor_of_release_1_5_has_the_reasons_of_both_replicas() -> None:
-    reasons = {"matcher:sym-1:a": "matcher-a is not running", "matcher:sym-1:b": "version 18 is not active"}
-    checks = tuple(
-        Check(name, connected=False, caught_up=False, current=False, age_s=0, reason=reason)
-        for name, reason in reasons.items()
-    )
-    health = Health("failed", checks, causes=(Cause("matcher:sym-1", "DECODER_STOPPED"),))
-    assert show(build_status(health=health))[1].endswith(": matcher-a is not running; version 18 is not active")
 
 
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:

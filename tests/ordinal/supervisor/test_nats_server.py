@@ -149,14 +149,10 @@ async def test_server_rejects_a_subject_that_the_user_may_not_write(venue: Venue
 
 
 @pytest.mark.long
-async def test_gateway_may_sample_the_ledger_and_survives_a_denied_sample(venue: Venue) -> None:
-    address = address_of(venue, "gateway-1")
-    assert "clearing" not in address.partitions  # a server with the permissions of release 1.4 would deny its survey
-    async with connect(address, "gateway-1") as connection:
-        connection.publish(connection.subjects.sample("unknown", "transactions"), b"")
-        for _ in range(2):  # the denial has arrived before the second request
-            with pytest.raises(NoRespondersError):  # it is permitted, but these servers have no logs
-                await connection.request(connection.subjects.sample("clearing", "transactions"), b"", DEADLINE_S)
+async def test_gateway_may_sample_the_ledger(venue: Venue) -> None:
+    async with connect(address_of(venue, "gateway-1"), "gateway-1") as connection:
+        with pytest.raises(NoRespondersError):  # it is permitted, but these servers have no logs
+            await connection.request(connection.subjects.sample("clearing", "transactions"), b"", DEADLINE_S)
         assert not connection.failed.done()
 
 

@@ -12,7 +12,6 @@ from exchange.market_data.state import InstrumentState, MarketState
 from exchange.records.trading.market_data import MarkChanged
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import InstrumentDelisted, ResultAnnounced
-from exchange.records.trading.rules import LATEST_RULES, Rules
 from exchange.records.trading.terms import Terms
 from exchange.reference.venue_state import VenueState
 from ordinal.api.admin_messages import Position, Standing, Valuation
@@ -29,7 +28,7 @@ from ordinal.web.valuation import (
 )
 from tests.kit.configs import write_demo
 from tests.kit.operations import admin, administer
-from tests.kit.records import instrument_defined, instrument_set, public_trade
+from tests.kit.records import instrument_defined, instrument_set
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
@@ -47,7 +46,7 @@ def traded(pair: str, price: str | None, volume: str = "1", since_listing: str =
 def price_all(*instruments: InstrumentState, **results: str) -> dict[str, Decimal]:
     """Return the prices in USD. A symbol that is repeated has moved to another partition."""
     markets = [MarketState("sym-1", {it.definition.symbol: it}) for it in instruments]
-    return find_prices(list_marks(markets, {f"{name}/USD": it for name, it in results.items()}, LATEST_RULES), "USD")
+    return find_prices(list_marks(markets, {f"{name}/USD": it for name, it in results.items()}), "USD")
 
 
 def balance(total: str, net_deposits: str) -> Balance:
@@ -88,13 +87,6 @@ def test_a_result_is_secret_while_the_contract_can_trade(result: ResultAnnounced
     for end in ({"terms": Terms(announced_price="1")}, {"phase": TradingPhase.DELISTED}):
         markets["sym-2"].instruments["RAIN"] = traded("RAIN/USD", "0.4", "1", "1", **end)
         assert list_results(venue, markets) == {"RAIN": "1"}
-
-
-def test_the_last_trade_counts_during_an_upgrade() -> None:
-    instrument = traded("ALFA/USD", None)
-    instrument.summary.add([public_trade(cause=1, time=1, price=1050, quantity=1)])
-    [mark] = list_marks([MarketState("sym-1", {"ALFA/USD": instrument})], {}, Rules.RELEASE_1_0)
-    assert mark.price == Decimal("10.50")
 
 
 def test_deposits_are_not_pnl_and_an_asset_without_a_price_counts_as_zero() -> None:

@@ -134,7 +134,7 @@ class LedgerVenue:
     async def adopt_latest_rules(self) -> None:
         """Publish the record that selects them, which takes a transaction id."""
         await self.publish("refdata", LimitSet(RULES, LATEST_RULES))
-        await until(lambda: self.service.rules == LATEST_RULES)
+        await until(lambda: self.service._view.state.rules == LATEST_RULES)
 
     def retain(self, policy: str) -> None:
         """Archive or remove all sealed segments."""

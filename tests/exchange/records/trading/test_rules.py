@@ -31,5 +31,5 @@ def test_a_snapshot_keeps_the_number_of_a_later_release(create: type[Decoder]) -
 
 
 def test_a_row_of_the_table_cannot_be_mistaken_for_a_venues_answer() -> None:
-    with pytest.raises(TypeError, match=r"ask a venue's rules, as in `rules\.has_news`"):
-        bool(Rules.has_news)
+    with pytest.raises(TypeError, match=r"ask a venue's rules, as in `rules\.has_close_outs`"):
+        bool(Rules.has_close_outs)

@@ -8,9 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
-import zstandard
 from nats.aio.msg import Msg
 
 from exchange.copying.cluster_backup import verify_saved_logs
@@ -314,18 +312,6 @@ async def test_unreadable_command_is_reported_and_stops_no_index(venue: Venue, m
             assert (await writer.log.find_fold()).end == 2
         await until(lambda: not indexer.status().index_failure)
     assert len((await writer.log.find_fold()).excerpts) == 1
-
-
-async def test_release_1_2_reads_an_entry_only_if_it_has_all_placements(venue: Venue) -> None:
-    def count_placements_as_1_2(entry: PartitionFold) -> int:
-        return len(msgspec.msgpack.decode(zstandard.decompress(fold.encode_index_entry(entry)))[6])
-
-    writer = venue.writers["sym-1"]
-    await write_messages(writer, "operator", 1024)
-    assert count_placements_as_1_2(await let_index(venue, writer)) == 1024
-    await write_messages(writer, "operator", 1000)
-    with pytest.raises(zstandard.ZstdError):
-        count_placements_as_1_2(await let_index(venue, writer))
 
 
 @pytest.mark.usefixtures("_few_placements")

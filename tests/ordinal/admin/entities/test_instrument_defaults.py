@@ -7,16 +7,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from exchange.records.tables import InvalidKeysError, read_table
+from exchange.records.tables import read_table
 from exchange.records.trading.entities import Instrument, InstrumentDefaults
 from exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
-from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.updates import UpdateReader
 from ordinal.admin.plans.plan import Wanted, plan_changes
 from ordinal.admin.start import list_differences
 from ordinal.cli.app import run_command
-from ordinal.config.entity_checks import Entities
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
@@ -77,20 +76,6 @@ def test_omitting_another_value_needs_confirm_and_a_null_removes_it() -> None:
         'instrument[X].taker_fee: omitted, which would change it from "2" to the venue\'s default'
     )
     assert read(CONTRACT | {"taker_fee": None}, old) == ({}, [])
-
-
-@pytest.mark.parametrize(
-    ("entities", "key"),
-    [
-        (Entities(instrument_defaults=InstrumentDefaults(taker_fee="1")), "instrument_defaults"),
-        (Entities((read_table(Instrument, SPOT | {"price_protection": "5%"}),)), "instrument[X].price_protection"),
-        (Entities((read_table(Instrument, CONTRACT | {"fee_basis": "value"}),)), "instrument[X].fee_basis"),
-    ],
-)
-def test_new_settings_wait_for_the_rules_of_release_1_2(entities: Entities, key: str) -> None:
-    with pytest.raises(InvalidKeysError) as error:
-        plan_changes(VenueState(), Wanted(entities, rules=Rules.RELEASE_1_1), FACTS, 0)
-    assert [it.key for it in error.value.problems] == [key]
 
 
 def write_template(directory: Path, template: str, *changes: tuple[str, str]) -> Venue:

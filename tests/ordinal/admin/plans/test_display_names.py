@@ -4,14 +4,10 @@
 
 import pytest
 
-from exchange.records.tables import InvalidKeysError
 from exchange.records.trading.entities import Participant
 from exchange.records.trading.reference_data import ParticipantSet
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.plans.display_names import TakenNames, check_display_names, normalize_name
-from ordinal.admin.plans.plan import Wanted, plan_changes
-from ordinal.config.entity_checks import Entities
-from tests.kit.configs import demo_venue
 
 SCOTLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
 FAMILY = "👩\u200d👩\u200d👧\u200d👦"
@@ -89,9 +85,3 @@ def test_an_operator_is_held_to_the_same_rules() -> None:
     ]
     state.apply(ParticipantSet(Participant(name="P-1", display_name="Cy")))
     assert (check(P_2="Ana"), check(P_2="cy") != {"P-2": "cy"}) == ({"P-2": "Ana"}, True)
-
-
-def test_a_display_name_waits_for_the_rules_of_release_1_1() -> None:
-    wanted = Wanted(Entities(participants=(Participant(name="ACME", display_name="Ana"),)))
-    with pytest.raises(InvalidKeysError, match=r"participant\[ACME\].display_name: .*1\.1"):
-        plan_changes(VenueState(), wanted, demo_venue().facts, 0)

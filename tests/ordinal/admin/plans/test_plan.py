@@ -2,7 +2,7 @@
 
 import tomllib
 from dataclasses import replace
-from typing import Any
+from typing import Annotated, Any
 from unittest.mock import patch
 
 import pytest
@@ -10,12 +10,12 @@ from msgspec import structs
 
 from exchange.records.codec import encode
 from exchange.records.ledger.operations import DefineAsset
-from exchange.records.tables import InvalidKeysError, read_table
-from exchange.records.trading.entities import Account, Asset, Calendar, Token, TradingHours
+from exchange.records.tables import InvalidKeysError, list_keys, read_table
+from exchange.records.trading.additions import Since
+from exchange.records.trading.entities import Account, Asset, Calendar, Instrument, Token, TradingHours
 from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
-    RulesSet,
     SessionDisabled,
     SessionRemoved,
     decode_reference_data,
@@ -231,12 +231,6 @@ def test_assets_get_the_scale_of_the_ledger_or_of_their_finest_lot(log: Log) -> 
     assert log.problems(instruments=(instrument("ZINC"),))[0].startswith("limits.ledger_assets: ")
 
 
-def test_matchers_get_the_age_limit_only_once_all_of_them_can_apply_it() -> None:
-    limit = LimitSet("remembered_order_days", 4)
-    states = [VenueState([limit, RulesSet(rules)]) for rules in (Rules.RELEASE_1_2, Rules.RELEASE_1_3)]
-    assert [limit in find_missing_records(state, "sym-1", VenueState()) for state in states] == [False, True]
-
-
 def test_limits_go_to_the_partitions_whose_decoders_need_them(log: Log) -> None:
     held = VenueState(find_missing_ledger_records(log.state, VenueState()))
     log.apply(Wanted(limits={"records_per_s": 1, "remembered_trades": 2, "open_holds": 3}))
@@ -335,28 +329,6 @@ def test_closing_time_is_one_instant_however_it_is_written() -> None:
             instrument("RAIN", **tomllib.loads(f"closes_at = {text}"))
 
 
-def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
-    sessions = (log.session("ACME-DC", dialect="quickfixn"),)
-    log.apply(Wanted(rules=Rules.RELEASE_1_1))
-    assert log.problems(sessions=sessions) == [
-        "session[ACME-DC].dialect: needs the rules of release 1.2; "
-        "complete the upgrade first (`ordinal status` lists the steps)"
-    ]
-    log.apply(Wanted(rules=Rules.RELEASE_1_2))
-    assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
-
-
-def test_new_reference_price_says_that_the_old_rules_do_not_move_the_band(log: Log) -> None:
-    def set_price(price: str) -> list[str]:
-        return log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", reference_price=price),)))).notes
-
-    log.apply(Wanted(rules=Rules.RELEASE_1_4))
-    (note,) = set_price("50")
-    assert note.startswith("DLTA: moving the price band needs the rules of release 1.5")
-    log.apply(Wanted(rules=Rules.RELEASE_1_5))
-    assert set_price("60") == []
-
-
 @pytest.mark.parametrize(("price", "effect"), [(None, "is off"), ("50", "measures from 50")])
 def test_new_tick_says_what_the_price_band_then_measures_from(log: Log, price: str | None, effect: str) -> None:
     log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", reference_price=price),)), rules=LATEST_RULES))
@@ -364,44 +336,34 @@ def test_new_tick_says_what_the_price_band_then_measures_from(log: Log, price: s
     assert plan.notes == [f"the price band of DLTA {effect} until its next trade; set a current reference_price"]
 
 
-def test_new_keys_and_values_wait_for_their_rules_and_old_values_do_not(log: Log) -> None:
+def test_new_keys_and_values_wait_for_their_rules_and_old_values_do_not(
+    log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gates = {
+        "max_position": Since(Rules.RELEASE_2_0),
+        "price_protection": Since(Rules.RELEASE_2_0, only=lambda value: value.endswith("%")),
+    }
+    keys = list_keys(Instrument)
+    for name, gate in gates.items():
+        monkeypatch.setitem(keys, name, keys[name]._replace(annotation=Annotated[keys[name].annotation, gate]))
     instruments = (
         instrument("RAIN", price_protection="5%", max_position=9),
         instrument("SNOW", price_protection="0.05"),
     )
-    participants = (participant_set("NEW", display_name="New").participant,)
-    assert [it.partition(";")[0] for it in log.problems(instruments=instruments, participants=participants)] == [
-        "instrument[RAIN].price_protection: needs the rules of release 1.2",
-        "instrument[RAIN].max_position: needs the rules of release 1.1",
-        "participant[NEW].display_name: needs the rules of release 1.1",
+    requirement = "needs the rules of release 2.0; complete the upgrade first (`ordinal status` lists the steps)"
+    assert log.problems(instruments=instruments) == [
+        f"instrument[RAIN].price_protection: {requirement}",
+        f"instrument[RAIN].max_position: {requirement}",
     ]
-    log.apply(Wanted(Entities(instruments=instruments, participants=participants), rules=Rules.RELEASE_1_2))
+    log.apply(Wanted(Entities(instruments=instruments), rules=Rules.RELEASE_2_0))
     assert log.state.last_settings["RAIN"].price_protection == "5%"
 
 
-def test_onboarding_token_waits_for_its_rules_and_never_shares_references(log: Log) -> None:
+def test_onboarding_token_never_shares_references(log: Log) -> None:
     wanted = Wanted(Entities(tokens=(Token(name="page", role="onboarding"),)), token_hashes={"page": "0" * 64})
-    log.apply(Wanted(rules=Rules.RELEASE_1_1))
-    assert log.problems(wanted)[0].startswith("token[page].role: needs the rules of release 1.2")
-    log.apply(Wanted(rules=Rules.RELEASE_1_2))
     assert [*map(str, log.apply(wanted).changes)] == ["token[page] added"]
     with pytest.raises(InvalidKeysError, match='shared_references: not allowed with role "onboarding"'):
         Token(name="page", role="onboarding", shared_references=True)
-
-
-def test_new_wording_of_a_contract_waits_for_matchers_that_cancel_its_orders(log: Log) -> None:
-    log.apply(Wanted(rules=Rules.RELEASE_1_1))
-    log.change(instruments=(log.instrument("ALFA", description="New"), instrument("RAIN", cash_settled=True)))
-    (problem,) = log.problems(instruments=(log.instrument("RAIN", description="New"),))
-    assert problem.startswith("instrument[RAIN].description: needs the rules of release 1.2")
-
-
-def test_occasional_reader_waits_until_no_process_of_release_1_1_remains(log: Log) -> None:
-    sessions = (log.session("ACME-DC", occasional_reader=True),)
-    log.apply(Wanted(rules=Rules.RELEASE_1_1))
-    assert log.problems(sessions=sessions)[0].startswith("session[ACME-DC].occasional_reader: needs the rules of")
-    log.apply(Wanted(rules=Rules.RELEASE_1_2))
-    assert log.change(sessions=sessions) == ["session[ACME-DC].occasional_reader: false -> true"]
 
 
 def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -> None:
@@ -409,8 +371,6 @@ def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -
         return Wanted(Entities(instruments=(instrument("RAIN", cash_settled=True, **keys),)))
 
     past, announcement = "2020-01-01T00:00:00Z", Wanted(settled={"RAIN": "1"}, settles_at=NOW * 10**9)
-    assert log.problems(change(closes_at=past))[0].startswith("instrument[RAIN].closes_at: needs the rules of")
-    log.apply(Wanted(rules=LATEST_RULES))
     assert [log.apply(wanted).notes for wanted in (change(closes_at=past), change())] == [
         ["RAIN is closed and has no orders, because its closes_at has passed"],
         ["RAIN had closed, and is now halted; `instrument resume` reopens it"],

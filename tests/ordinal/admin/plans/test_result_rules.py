@@ -104,8 +104,8 @@ def test_result_that_falls_due_soon_after_an_outage_is_postponed(delay_s: int, u
 
 
 def test_result_of_release_1_1_is_postponed_after_an_outage_too() -> None:
-    rain = Contract(Rules.RELEASE_1_1)
-    rain.announce(100)
+    rain = Contract()
+    rain.state.apply(ResultAnnounced("RAIN", "1", at(100), "ana"))  # without a record of its delay
     assert rain.run_timer(100, up_since_s=90) == [ResultAnnounced("RAIN", "1", at(690), "ana")]
     assert rain.run_timer(690, up_since_s=90) == [PAID]
 
@@ -169,14 +169,3 @@ def test_withdrawn_result_is_not_paid_and_reaches_each_partition_once() -> None:
     assert (rain.reconcile("sym-2"), rain.run_timer(50)) == (["ResultAnnounced"], [PAID])
     with pytest.raises(InvalidKeysError, match="was settled at 1, which is final"):
         rain.apply(WITHDRAWAL)
-
-
-def test_rules_of_release_1_1_hold_a_payment_without_any_new_record() -> None:
-    rain = Contract(Rules.RELEASE_1_1)
-    with pytest.raises(InvalidKeysError, match=r"min_settlement_delay_s: needs the rules of release 1\.2"):
-        rain.change(min_settlement_delay_s=0)
-    rain.announce(30)
-    with pytest.raises(InvalidKeysError, match=r"withdraw-result: needs the rules of release 1\.2.*a longer delay"):
-        rain.apply(WITHDRAWAL)
-    assert rain.run_timer(30, is_held=True) == []
-    assert rain.run_timer(100) == [ResultAnnounced("RAIN", "1", at(700), "ana")]

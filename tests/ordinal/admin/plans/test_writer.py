@@ -1,8 +1,8 @@
 """The plan log and its writer, in one process, on both engines. No decoder runs."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ import msgpack
 import pytest
 from msgspec import structs
 
+from exchange.hosting import releases
 from exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
 from exchange.records.codec import encode
 from exchange.records.trading import news
@@ -52,7 +53,7 @@ from tests.kit.local_streams import address, sequencer
 from tests.kit.nats_cluster import NatsCluster
 from tests.kit.records import decoder_activated, records_lost
 
-VENUE = demo_venue()
+VENUE, WITH_LEDGER = demo_venue(), demo_venue(clearing=True)
 
 
 @pytest.fixture(params=["local", pytest.param("jetstream", marks=pytest.mark.long)])
@@ -61,19 +62,21 @@ def engine(request: pytest.FixtureRequest) -> str:
 
 
 @asynccontextmanager
-async def running(engine: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[None]:
-    config = peer_config(VENUE, directory, OPERATOR)
+async def running(
+    engine: str, directory: Path, monkeypatch: pytest.MonkeyPatch, venue: Venue = VENUE
+) -> AsyncIterator[None]:
+    config = peer_config(venue, directory, OPERATOR)
     if engine == "local":
         config = replace(config, sequencers={"sequencer": address(directory)})
         monkeypatch.setattr(peers, "peer_config", lambda *_: config)
-        async with sequencer(directory, partitions=tuple(VENUE.partitions), access=access_table(VENUE)):
+        async with sequencer(directory, partitions=tuple(venue.partitions), access=access_table(venue)):
             yield
     else:
         cluster = NatsCluster(directory, 1, [OPERATOR])
         config = replace(config, sequencers={}, jetstream=cluster.address())
         monkeypatch.setattr(peers, "peer_config", lambda *_: config)
         with cluster.running():
-            for partition in ("command", *VENUE.symbol_partitions):
+            for partition in ("command", *venue.symbol_partitions):
                 await cluster.create_log(partition)
             yield
 
@@ -100,10 +103,10 @@ async def find(directory: Path, name: str) -> list[bool]:
     return [name in each for each in (one.participants, one.sessions, two.participants, two.instruments)]
 
 
-async def test_change_interrupted_after_any_record_leaves_the_old_or_the_new_state(
-    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    publish, allowed = OperatorPeer.publish, 0
+@contextmanager
+def crashing_after(allowed: int, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Interrupt the block once it has published this many records."""
+    publish = OperatorPeer.publish
 
     async def crash(peer: OperatorPeer, partition: str, stream: str, payloads: Sequence[bytes], **options: Any) -> Any:
         nonlocal allowed
@@ -113,13 +116,19 @@ async def test_change_interrupted_after_any_record_leaves_the_old_or_the_new_sta
             raise InterruptedError
         return confirmation
 
+    with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+        patch.setattr(OperatorPeer, "publish", crash)
+        yield
+
+
+async def test_change_interrupted_after_any_record_leaves_the_old_or_the_new_state(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with running(engine, tmp_path, monkeypatch):
         assert await publish_reference_data(VENUE, tmp_path)
         outcomes = []
         for count in range(9):  # three records, the commit, and four records in the partitions
-            allowed = count
-            with monkeypatch.context() as patch, pytest.raises(InterruptedError):
-                patch.setattr(OperatorPeer, "publish", crash)
+            with crashing_after(count, monkeypatch):
                 await change(tmp_path, onboarding(f"N{count}"))
             assert not await publish_reference_data(VENUE, tmp_path)
             outcomes.append(await find(tmp_path, f"N{count}"))
@@ -179,8 +188,8 @@ async def test_concurrent_writers_take_turns(engine: str, tmp_path: Path, monkey
 async def activate(peer: OperatorPeer, matcher_version: str | None = None) -> None:
     """Activate the installed version of every decoder, or the given one for the matchers."""
     await peer.open("command", "operator")
-    for kind, partition in VENUE.decoder_pairs:
-        installed = VENUE.decoders[kind].factory(partition).version
+    for kind, partition in peer.venue.decoder_pairs:
+        installed = peer.venue.decoders[kind].factory(partition).version
         version = matcher_version if matcher_version and kind == "matcher" else installed
         await peer.publish(
             "command",
@@ -204,6 +213,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
     dune, run = Participant(name="DUNE", credit_check=True), tmp_path / "run"
     writer = VenueWriter(VENUE, tmp_path)
     run.mkdir(exist_ok=True)
+    monkeypatch.setattr(releases, "PREVIOUS_RELEASE", Rules.RELEASE_1_0)  # so that there is a release to upgrade from
     async with running("local", tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
         with monkeypatch.context() as patch:
             patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
@@ -217,9 +227,6 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         old_status = partial(HostStatus, ready=True, services={}, known_rules=6)
         waiting = "the rules of release 1.0 still apply; those of 2.0 follow once you "
 
-        too_old = await serve_status(run / "sequencer.sock", "sequencer", partial(old_status, known_rules=1))
-        with closing(too_old), pytest.raises(UsageError, match=r"beside release 1\.0, which runs in sequencer; stop"):
-            await publish_reference_data(VENUE, tmp_path)
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
             await activate(peer, matcher_version="11")
             version = VENUE.decoders["matcher"].factory("sym-1").version
@@ -234,25 +241,70 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
                 assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
     why = "rules of release 2.0"
+    assert published == [LimitSet("rules", 7, why=why), ParticipantSet(dune, why=why)]
+
+
+async def write_outdated_venue(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Create a venue with the rules of release 1.0 and the installed decoders, as a later release may have left it."""
+    (directory / "run").mkdir(exist_ok=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+        patch.setattr(releases, "PREVIOUS_RELEASE", Rules.RELEASE_1_0)
+        await publish_reference_data(WITH_LEDGER, directory)
+        async with operator_peer(WITH_LEDGER, directory) as peer:
+            await (writer := VenueWriter(WITH_LEDGER, directory)).claim(peer)
+            await writer.commit(peer, [ParticipantSet(Participant(name="DUNE", credit_check=True))])
+            await writer.reconcile(peer)
+            await activate(peer)
+
+
+async def read_reference_data(directory: Path, partition: str = "sym-2") -> list[Any]:
+    async with operator_peer(WITH_LEDGER, directory) as peer:
+        return [*map(decode_reference_data, await peer.read(partition, "refdata"))]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", range(14))  # five records in the plan log, eight in the partitions, and news
+async def test_upgrade_of_an_outdated_venue_is_completed_after_a_crash_at_any_record(
+    count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = partial(publish_reference_data, WITH_LEDGER, tmp_path, safe_mode=Attribution("user:ana", ""))
+    async with running("local", tmp_path, monkeypatch, WITH_LEDGER):
+        await write_outdated_venue(tmp_path, monkeypatch)
+        before = len(await read_reference_data(tmp_path))
+        with crashing_after(count, monkeypatch):
+            await start()
+        await start()
+        published = (await read_reference_data(tmp_path))[before:]
+    why = "rules of release 2.0"
     assert published == [
-        LimitSet("remembered_order_days", 4),
+        SafeModeSet(active=True, who="user:ana"),
         LimitSet("rules", 7, why=why),
-        ParticipantSet(dune, why=why),
+        ParticipantSet(Participant(name="DUNE", credit_check=True), why=why),
     ]
 
 
-async def test_token_option_of_a_later_release_waits_for_its_rules(
+async def test_outdated_venue_stays_as_it_is_until_a_start_can_succeed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    venue = replace(VENUE, tokens={"hash": Token(name="bank", role="treasury", shared_references=True)})
-    async with running("local", tmp_path, monkeypatch):
-        with monkeypatch.context() as patch:
-            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
-            await publish_reference_data(VENUE, tmp_path)
-        with pytest.raises(ConfigError, match=r"token\[bank\].shared_references: needs the rules of release 1.1"):
-            await publish_reference_data(venue, tmp_path)
-        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
-        await publish_reference_data(venue, tmp_path)
+    async def read_plans() -> list[bytes]:
+        async with operator_peer(WITH_LEDGER, tmp_path) as peer:
+            return await peer.read("command", "venue")
+
+    async with running("local", tmp_path, monkeypatch, WITH_LEDGER):
+        await write_outdated_venue(tmp_path, monkeypatch)
+        before = await read_plans()
+        status = partial(HostStatus, ready=True, services={}, known_rules=6)
+        with (
+            closing(await serve_status(tmp_path / "run/gateway-1.sock", "gateway-1", status)),
+            pytest.raises(UsageError, match=r"cannot run beside release 1\.5, which runs in gateway-1; stop the whole"),
+        ):
+            await publish_reference_data(WITH_LEDGER, tmp_path, safe_mode=Attribution("user:ana", ""))
+        with pytest.raises(ConfigError, match=r"venue\.require_credit_check: true, but "):
+            await publish_reference_data(replace(WITH_LEDGER, require_credit_check=True), tmp_path)
+        with pytest.raises(UnreachableError, match=r"the rules of release 1\.0, and must be upgraded first; stop it"):
+            await change(tmp_path, onboarding("EAST"))
+        assert await read_plans() == before
 
 
 async def test_new_token_that_moves_funds_shares_references_and_an_old_one_keeps_its_own(
@@ -266,12 +318,8 @@ async def test_new_token_that_moves_funds_shares_references_and_an_old_one_keeps
 
     async with running("local", tmp_path, monkeypatch):
         client = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "user:ana"))
-        with monkeypatch.context() as patch:  # as a venue of an earlier release
-            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
-            await publish_reference_data(VENUE, tmp_path)
-        await publish_reference_data(add_to_file(old="treasury"), tmp_path)
-        await client.set_token(Token(name="bank", role="treasury"))
-        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
+        await publish_reference_data(replace(add_to_file(old="treasury"), unshared_tokens=("old",)), tmp_path)
+        await change(tmp_path, Wanted(Entities(tokens=(Token(name="bank", role="treasury"),)), {}, {"bank": "0" * 64}))
 
         venue = add_to_file(old="treasury", new="administrator", own="treasury", reader="viewer")
         for _ in range(2):
@@ -298,10 +346,10 @@ async def test_new_wording_is_sent_as_news_by_whoever_completes_its_plan(
         async with operator_peer(VENUE, tmp_path) as peer:
             return [(it.headline, it.text) for it in map(news.decode_published, await peer.read("sym-1", news.STREAM))]
 
-    monkeypatch.setitem(globals(), "VENUE", demo_venue(clearing=True))  # a contract needs a ledger
+    monkeypatch.setitem(globals(), "VENUE", WITH_LEDGER)  # a contract needs a ledger
     monkeypatch.setattr("ordinal.admin.plans.writer.read_scales", AsyncMock(return_value={}))
     old, new, writer = "a" * 1_000, "b" * 1_000, VenueWriter(VENUE, tmp_path)
-    async with running("local", tmp_path, monkeypatch):
+    async with running("local", tmp_path, monkeypatch, VENUE):
         await publish_reference_data(VENUE, tmp_path)
         await change(tmp_path, reword(description=old))
         async with operator_peer(VENUE, tmp_path) as peer:  # this writer dies after its commit
@@ -518,27 +566,6 @@ async def test_members_hear_once_of_the_safe_mode_that_the_restore_of_a_cluster_
         async with operator_peer(VENUE, tmp_path) as peer:
             items = map(news.decode_published, await peer.read("sym-1", news.STREAM))
         assert [item.headline for item in items] == ["SAFE_MODE"]
-
-
-async def test_safe_mode_is_refused_only_beside_a_process_that_is_too_old(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    enter = partial(publish_reference_data, VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
-    (tmp_path / "run").mkdir(exist_ok=True)
-    async with running("local", tmp_path, monkeypatch):
-        with monkeypatch.context() as patch:
-            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_1)
-            await publish_reference_data(VENUE, tmp_path)
-        socket, status = tmp_path / "run" / "gateway-1.sock", partial(HostStatus, ready=True, services={})
-        with (
-            closing(await serve_status(socket, "gateway-1", partial(status, known_rules=2))),
-            pytest.raises(UsageError, match=r"cannot run beside release 1\.1, which runs in gateway-1; "),
-        ):
-            await enter()
-        assert await fetch_safe_mode(VENUE, tmp_path) is None
-        with closing(await serve_status(socket, "gateway-1", partial(status, known_rules=6))):
-            await enter()
-        assert await fetch_safe_mode(VENUE, tmp_path) is not None
 
 
 async def test_token_that_a_lagging_monitor_has_admitted_can_only_restrict(

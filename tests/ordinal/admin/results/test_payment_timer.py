@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from exchange.hosting.polling import PollResult
-from exchange.records.trading.reference_data import InstrumentDelisted, RefdataRecord, ResultAnnounced
+from exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, RefdataRecord, ResultAnnounced
 from exchange.runtime.times import SECOND_NS
 from exchange.telemetry.status import KillSwitchStatus
 from ordinal.admin import service
@@ -19,6 +19,7 @@ from tests.ordinal.monitor.demo_status import round_at
 from tests.ordinal.web.applications import create_monitor
 
 PAID = InstrumentDelisted("RAIN", "ana", "", settlement_price="1")
+HELD = PaymentHeld("RAIN", "1", 40 * SECOND_NS, "ana")
 
 
 class Timer:
@@ -39,7 +40,8 @@ class Timer:
             await asyncio.sleep(0)
 
     async def commit(self, _: object, up_since: int, held_until: float) -> list[RefdataRecord]:
-        self.records += plan_due_results(self.monitor.entities, self.monitor.venue_time, False, up_since, held_until)
+        now, is_held = self.monitor.venue_time, self.monitor.are_payments_held()
+        self.records += plan_due_results(self.monitor.entities, now, is_held, up_since, held_until)
         self.monitor.entities.announced.clear()
         return []
 
@@ -54,7 +56,7 @@ async def timer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     assert paying.cancel()
 
 
-@pytest.mark.parametrize(("other_works", "records"), [(True, [PAID]), (False, [])])
+@pytest.mark.parametrize(("other_works", "records"), [(True, [PAID]), (False, [HELD])])
 async def test_kill_switch_of_a_stopped_matcher_holds_payments_only_if_no_matcher_works(
     timer: Timer, other_works: bool, records: list[RefdataRecord]
 ) -> None:

@@ -71,12 +71,6 @@ async def test_only_an_administrator_forces_funds_out(api: Api) -> None:
     assert (transaction["status"], transaction["operation"], transaction["submitter"]) == ("ok", forced, "admin")
 
 
-async def test_nothing_is_forced_until_every_process_can_read_it(api: Api) -> None:
-    reversal = {"type": "reversal", "transaction": 4, "force": True}
-    status, reply = await api.request("/v1/operations", {"operation": reversal})
-    assert (status, "force: needs the rules of release 1.1" in str(reply)) == (503, True)
-
-
 async def test_onboarding_token_can_only_freeze_a_participant(api: Api) -> None:
     await check_bob(api)
     page, freeze, deposit = await api.connect("page"), op.FreezeAccount("bob"), op.Deposit("bob", "1", "USD")

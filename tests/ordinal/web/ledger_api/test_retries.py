@@ -5,7 +5,7 @@ import json
 import re
 import shlex
 from collections.abc import Awaitable, Callable
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -95,13 +95,6 @@ async def test_tokens_find_the_references_that_they_share(small: Api) -> None:
     assert (await clients[1].get_statement(day, "alice")).count("wire-7") == 1
 
 
-async def test_old_rules_accept_only_what_they_can_honour(api: Api) -> None:
-    old = (datetime.now(UTC) - timedelta(hours=1)).isoformat()
-    assert await api.fail("/v1/operations", {"operation": JSON, "created_at": old}) == (409, "upgrade_incomplete")
-    assert await api.fail("/v1/operations", {"operation": JSON}, "bank") == (503, "not_ready")
-    assert (await (await api.connect()).submit(WITHDRAWAL)).transaction == 5
-
-
 @pytest.fixture
 async def run(api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Run:
     """Runs an `ordinal ledger` command, and returns its exit code and the first status that it prints."""
@@ -119,15 +112,6 @@ async def run(api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monk
     api.server.listen_unix(tmp_path / "socket")
     monkeypatch.setattr("ordinal.cli.ledger_target.LedgerTarget._call_service", call_service)
     return run_line
-
-
-async def test_command_returns_an_old_outcome_under_the_old_rules(
-    api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
-    monkeypatch.setattr("exchange.records.ledger.operations.MAX_CLOCK_LEAD_S", 0)  # no time is recent
-    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
-    assert (await (await api.connect()).get_balances("alice")).balances["USD"].total == "99.00"
 
 
 async def test_edited_batch_pays_only_its_new_lines(small: Api, run: Run, tmp_path: Path) -> None:
