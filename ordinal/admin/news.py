@@ -31,7 +31,7 @@ from ordinal.admin.operator_peer import (
     operator_peer,
     repeat_until_timeout,
 )
-from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.plans.writer import VenueWriter, refuse_outdated
 from ordinal.api.admin_messages import KEY_HEADER, PublishNews
 from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment
@@ -128,7 +128,7 @@ class NewsPublisher:
         # Use the partition's reference data, not the plan log, which can be ahead. The user partitioner cannot deliver
         # to a participant that it does not know yet.
         fold = self._writer.folds[partition]
-        await fold.update(peer)
+        refuse_outdated(peer.venue, await fold.update(peer))
         await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)
         copies = _count_copies(batch[0], fold.state)

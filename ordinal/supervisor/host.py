@@ -52,6 +52,8 @@ _BODIES = {
 """The module of each service, which has the function `run_SERVICE`. A process imports only those that it runs."""
 _LOG_KEEPERS = ("committer", "sequencer", INDEXER)
 """The services that keep a log. If one fails, the process exits, because only a new one can tell what is durable."""
+_PORT_OPENERS = ("gateway", "ledger", "monitor")
+"""The services that serve members or staff."""
 _CYCLE_MAKERS = ("ledger", "monitor", AUDITOR)
 """The services that create reference cycles, mostly in aiohttp. Their process needs garbage collection."""
 _NEIGHBOUR_TIMEOUT_S = 0.25
@@ -313,12 +315,15 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
 
     async def release_after_checks() -> None:
         await wait_for_start_lock(run_dir)
-        if held and not config.are_rules_checked:
-            from ordinal.supervisor.upgrade_wait import wait_for_upgrade  # slow to import, and rarely needed
-
-            await wait_for_upgrade(Path(config.data_dir))
+        # Decoders know the rules of every release, so they need not wait while the log is read.
+        unchecked = [name for name in held if name in _PORT_OPENERS and not config.are_rules_checked]
         host.serve_records()
-        host.release(*held)
+        host.release(*(name for name in held if name not in unchecked))
+        if unchecked:
+            from ordinal.supervisor.upgrade_wait import open_when_upgraded  # slow to import
+
+            if not await open_when_upgraded(config, lambda: host.release(*unchecked)):
+                host.fail()
 
     releasing = spawn(release_after_checks())
     exit_code = await host.run()

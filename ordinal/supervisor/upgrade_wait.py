@@ -1,13 +1,16 @@
-"""Holds back the services of a process while the venue's rules are too old for it to open (decision 157).
+"""Holds back the ports of a process while the venue's rules are too old for it to open (decision 157).
 
 A supervisor of this release upgrades such a venue while it holds the start lock. This module serves the other
 processes: those of `ordinal process`, and those that the supervisor of an earlier release has restarted.
 """
 
 import asyncio
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
 from exchange.hosting.releases import PREVIOUS_RELEASE, explain_outdated
 from exchange.records.codec import try_decode
 from exchange.records.partitions import CLEARING, PartitionKind
@@ -22,26 +25,40 @@ from ordinal.config.deployment import load_deployment
 log = logger()
 
 _POLL_S = 1.0
+_FIRST_READ_S = 5.0
+"""How long a cluster without a leader may delay the start of a monitor, which must report that outage."""
 
 
-async def wait_for_upgrade(data_dir: Path) -> None:
-    """Wait until no partition has outdated rules.
+async def open_when_upgraded(config: ProcessConfig, open_ports: Callable[[], None]) -> bool:
+    """Call `open_ports` once no partition has outdated rules. Return False if the process must exit instead.
 
-    Do not wait for a log that is missing or unreadable from the beginning. The venue may be new, and a monitor must be
-    able to report an outage.
+    A log that is missing or unreadable from the beginning delays nothing: the venue may be new, or have an outage. The
+    servers of a cluster can return with an outdated log, so it is then checked as soon as it can be read.
     """
-    rules = None
+    data_dir, is_cluster = Path(config.data_dir), config.jetstream is not None
+    try:
+        async with asyncio.timeout(_FIRST_READ_S if is_cluster else None):
+            rules = await asyncio.to_thread(_find_outdated_rules, data_dir)
+    except LogError, OSError:
+        open_ports()
+        if is_cluster and (rules := await _read_again(data_dir)):
+            log.error("cannot continue", reason=explain_outdated(rules))
+            return False
+        return True
+    if rules is not None:
+        log.warning("upgrade waits", reason=explain_outdated(rules))
+    while rules is not None:
+        rules = await _read_again(data_dir)
+    open_ports()
+    return True
+
+
+async def _read_again(data_dir: Path) -> Rules | None:
+    """Return the outdated rules, if any, after a pause and as soon as the log can be read."""
     while True:
-        try:
-            found = await asyncio.to_thread(_find_outdated_rules, data_dir)
-        except LogError, OSError:
-            found = rules
-        if found is None:
-            return
-        if rules is None:
-            log.warning("upgrade waits", reason=explain_outdated(found))
-        rules = found
         await asyncio.sleep(_POLL_S)
+        with suppress(LogError, OSError):
+            return await asyncio.to_thread(_find_outdated_rules, data_dir)
 
 
 def _find_outdated_rules(data_dir: Path) -> Rules | None:

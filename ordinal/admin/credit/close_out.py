@@ -37,6 +37,7 @@ from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import ByName, Context, find_instrument, find_participant
 from ordinal.admin.credit.overdrafts import read_booked_balances
 from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.plans.writer import refuse_outdated
 from ordinal.api.admin_messages import CloseOutOrder, Result
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balances
@@ -68,6 +69,7 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
     name = parameters.name
     async with context.connect() as peer:
         state = await context.writer.log.update(peer)
+        refuse_outdated(peer.venue, state)
         find_participant(state, name)
         partition = find_instrument(state, body.symbol).partition
         if not state.participants[name].participant.credit_check:

@@ -51,6 +51,7 @@ from ordinal.admin.maintenance.loss import check_local_engine
 from ordinal.admin.maintenance.quarantine import QuarantineTarget, interrupt_replicas, quarantine
 from ordinal.admin.operator_peer import Authority, Confirmation, OperatorPeer
 from ordinal.admin.plans.result_rules import describe_payment
+from ordinal.admin.plans.writer import refuse_outdated
 from ordinal.admin.queries.extensions import describe_extensions
 from ordinal.admin.queries.replays import FindDamage
 from ordinal.admin.queries.trade_lookup import find_trade
@@ -331,6 +332,7 @@ async def reset_participant_budgets(context: Context, parameters: ByName, body: 
         find_participant(state, name)
         if not context.venue.has_ledger or not context.venue.symbol_partitions:
             raise UsageError("the venue has no credit budgets, which need a market and a ledger")
+        refuse_outdated(peer.venue, state)
         locations = await reset_budgets(peer, name, Attribution(context.who, body.why))
     return Result(f"budgets of {name} reset: {', '.join(locations)}")
 

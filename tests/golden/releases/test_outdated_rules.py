@@ -17,7 +17,7 @@ from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient
 from tests.kit.moves import Place, choose_place
 from tests.kit.operations import edit_config
-from tests.kit.ports import CLUSTER_PORT_OFFSETS, HOST, ORDER_ENTRY_OFFSET
+from tests.kit.ports import CLUSTER_PORT_OFFSETS, HOST, HTTP_OFFSET, ORDER_ENTRY_OFFSET
 from tests.kit.program import ORDINAL
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 
@@ -61,11 +61,13 @@ async def test_process_without_a_supervisor_opens_no_port_until_the_operator_has
         with started(place, "process", "venue") as log:
             wait_until(log.read_text, lambda text: "the rules of release 1.0, and must be upgraded first" in text)
             wait_until((place.data / "run/venue.sock").exists)
-            refused = place.run("admin", "participant", "add", "EAST")
-            assert (refused.returncode, "must be upgraded first" in refused.stderr) == (3, True), refused.stderr
+            for command in ("participant add EAST", "news Hello", "reset-budgets ACME --why drill"):
+                refused = place.run("admin", *command.split())
+                assert (refused.returncode, "must be upgraded first" in refused.stderr) == (3, True), refused.stderr
             assert list_open_ports(place) == []
             sockets = {path.name for path in (place.data / "run").iterdir() if path.is_socket()}
-            assert sockets == {"venue.sock", "venue.streams.sock"}  # neither the hop nor an API
+            own = {"venue.sock", "venue.streams.sock", "venue.record", "venue.sym-1.sock", "venue.sym-2.sock"}
+            assert sockets <= own  # neither the hop nor an API
 
             operator = place.run("process", "operator")
             assert (operator.returncode, "rules adopted" in operator.stderr) == (0, True), operator.stderr
@@ -75,6 +77,16 @@ async def test_process_without_a_supervisor_opens_no_port_until_the_operator_has
             await crux.order("KILLED", "buy 1 ALFA 1.00")
             assert "KILL" in (await crux.until("|11=KILLED|"))[-1]
             crux.close()
+
+
+def test_process_that_has_started_before_the_servers_exits_on_an_outdated_log(tmp_path: Path) -> None:
+    sample = unpack("1.5.0-cluster", tmp_path)
+    cluster = choose_place(sample / "venue.toml", sample / "data")
+    with started(cluster._replace(data=cluster.data / "n1"), "process", "services") as log:
+        wait_until(lambda: HTTP_OFFSET in list_open_ports(cluster))  # the monitor reports the outage
+        with cluster.running_servers():
+            wait_until(log.read_text, lambda text: "the rules of release 1.5, and must be upgraded first" in text)
+            wait_for(lambda: list_open_ports(cluster), [])
 
 
 def test_cluster_waits_for_every_node_that_is_not_declared_lost(tmp_path: Path) -> None:
