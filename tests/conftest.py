@@ -25,14 +25,21 @@ from tests.tidy.sources import imports, within
 
 _GROUPS = {
     "load": ("bench", "tests.kit.load"),
-    "cluster": ("tests.kit.cluster", "tests.kit.configs.CLUSTER", "tests.kit.configs.write_cluster"),
+    "cluster": (
+        "tests.kit.cluster",
+        "tests.kit.configs.CLUSTER",
+        "tests.kit.configs.write_cluster",
+        "tests.kit.moves",
+        "tests.kit.ports.CLUSTER_PORT_OFFSETS",
+    ),
     "guides": ("tests.kit.guide",),
     "sources": ("tests.tidy.sources.tree", "tests.tidy.sources.imports"),
 }
 """The files that import one of a group's names run on the same worker, one after the other.
 
-Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The guides start every
-process without a fork, which takes both cores. The last group shares the parsed sources.
+Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The guides run the demo's
+bots or install packages, which takes much of a core.
+The last group shares the parsed sources.
 """
 _LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.(long|soak)\b", re.MULTILINE)
 
@@ -119,12 +126,10 @@ def keep_failed_starts_apart(tmp_path_factory: pytest.TempPathFactory) -> None:
     redirect_failed_starts(tmp_path_factory.mktemp("failed-starts"))
 
 
-@pytest.fixture(scope="module")
-def real_starts() -> Iterator[None]:
-    """Start every process as in production, in a file that tests how processes start, or what they hold."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("tests.kit.program._servers", {})
-        yield
+@pytest.fixture
+def real_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start every process as in production, in a test of how processes start, or of what they hold."""
+    monkeypatch.setattr("tests.kit.program._servers", {})
 
 
 @pytest.fixture(autouse=True)

@@ -24,8 +24,11 @@ _NETWORK_ERROR = re.compile(r"Failed to load resource|WebSocket connection to .*
 
 
 def find_chromium() -> str:
-    """Return the path of Chromium. Without one, skip the test or, in CI, fail it."""
-    path = shutil.which("chromium")
+    """Return the path of Chromium, or better of its headless shell, which is faster.
+
+    Without either, skip the test or, in CI, fail it.
+    """
+    path = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     if path is None:
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
         report("Chromium is not installed (Debian: apt-get install chromium)")

@@ -1,20 +1,19 @@
-"""Runs `ordinal` commands and venues in forks of one process, because imports would take most of their time."""
+"""Runs `ordinal` commands and venues in forks of one process, because imports would take most of their time.
+
+`command_client` starts this program, and sends it the requests.
+"""
 
 import atexit
 import gc
 import importlib
 import json
 import os
+import select
 import signal
 import socket
-import subprocess
+import struct
 import sys
-import tempfile
-import threading
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO, Any
 
 _PRELOADED = (
     "ordinal.cli.app",
@@ -22,115 +21,16 @@ _PRELOADED = (
     "aiohttp",
     "ordinal.dropcopy.booking.queries",
     "ordinal.dropcopy.config",
+    "ordinal.dropcopy.service",
+    "sqlalchemy.dialects.postgresql",
+    "sqlalchemy.dialects.sqlite",
+    "psycopg",
     "exchange.streams.jetstream.client",
     "exchange.streams.jetstream.history",
     "rich.progress",
 )
-_NUMBER_BYTES = 16
-_FORWARDED_VARIABLE = "ORDINAL_TOKEN"
-"""Each fork gets its present value, which is safe because no module reads it on import."""
-
-
-class Fork:
-    """A running command. It has the methods of Popen that tests use, although it is not their child."""
-
-    def __init__(self, command: Sequence[str], connection: socket.socket) -> None:
-        self._command = command
-        self._connection = connection
-        self.pid = self._receive_number()
-        self.returncode: int | None = None
-
-    def wait(self, timeout: float | None = None) -> int:
-        if self.returncode is None:
-            self._connection.settimeout(timeout)
-            try:
-                self.returncode = self._receive_number()
-            except TimeoutError, BlockingIOError:
-                raise subprocess.TimeoutExpired(self._command, timeout) from None
-            self._connection.close()
-        return self.returncode
-
-    def poll(self) -> int | None:
-        with suppress(subprocess.TimeoutExpired):
-            self.wait(0)
-        return self.returncode
-
-    def send_signal(self, number: int) -> None:
-        if self.poll() is None:
-            with suppress(ProcessLookupError):  # its exit code is on the way
-                os.kill(self.pid, number)
-
-    def terminate(self) -> None:
-        self.send_signal(signal.SIGTERM)
-
-    def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
-
-    def _receive_number(self) -> int:
-        return int(self._connection.recv(_NUMBER_BYTES))
-
-
-class CommandServer:
-    """The handle of a server, which starts with the first command. Threads may share it."""
-
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        self._environment = environment
-        self._surroundings = _describe_surroundings()
-        self._lock = threading.Lock()
-        self._requests: socket.socket | None = None
-        self._stack = ExitStack()
-
-    def is_usable(self) -> bool:
-        """Return whether a fork would inherit the same as a new process. A test may have changed that."""
-        return _describe_surroundings() == self._surroundings
-
-    def run(self, command: Sequence[str], stdin: str, cwd: Path, timeout_s: int) -> subprocess.CompletedProcess[str]:
-        """Run a command, like `subprocess.run` with captured text."""
-        with ExitStack() as stack:
-            source, *outputs = (stack.enter_context(tempfile.TemporaryFile("w+")) for _ in range(3))
-            source.write(stdin)
-            source.seek(0)
-            exit_code = self._fork(command, [source, *outputs], cwd, timeout_s, is_venue=False).wait()
-            for output in outputs:
-                output.seek(0)
-            stdout, stderr = (output.read() for output in outputs)
-        if exit_code == -signal.SIGALRM:
-            raise subprocess.TimeoutExpired(command, timeout_s, stdout, stderr)
-        return subprocess.CompletedProcess(command, exit_code, stdout, stderr)
-
-    def start_venue(self, command: Sequence[str], stdout: IO[bytes], stderr: IO[bytes]) -> Fork:
-        """Start a supervisor whose processes are forks too, as with `forked_venue`."""
-        with Path(os.devnull).open("rb") as stdin:
-            return self._fork(command, [stdin, stdout, stderr], Path.cwd(), timeout_s=0, is_venue=True)
-
-    def close(self) -> None:
-        """Stop the server."""
-        self._stack.close()
-
-    def _fork(
-        self, command: Sequence[str], streams: Sequence[IO[Any]], cwd: Path, timeout_s: int, is_venue: bool
-    ) -> Fork:
-        ours, theirs = socket.socketpair()
-        with theirs:
-            socket.send_fds(self._connect(), [b"!"], [it.fileno() for it in (theirs, *streams)])
-        words = [os.fspath(word) for word in command]
-        request = [words, str(cwd.absolute()), timeout_s, is_venue, os.environ.get(_FORWARDED_VARIABLE)]
-        ours.sendall(json.dumps(request).encode())
-        ours.shutdown(socket.SHUT_WR)
-        return Fork(command, ours)
-
-    def _connect(self) -> socket.socket:
-        with self._lock:
-            if self._requests is None:
-                ours, theirs = socket.socketpair()
-                with theirs:
-                    failed_starts = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-"))
-                    command = [sys.executable, "-P", __file__, str(theirs.fileno()), failed_starts]
-                    streams = dict.fromkeys(("stdin", "stdout"), subprocess.DEVNULL)
-                    server = subprocess.Popen(command, pass_fds=[theirs.fileno()], env=self._environment, **streams)
-                    self._stack.enter_context(server)
-                self._requests = self._stack.enter_context(ours)
-            return self._requests
+_SUPERVISORS = {"run", "run-cluster", "demo", "game"}
+"""The commands that start the processes of a venue."""
 
 
 def redirect_failed_starts(directory: Path) -> None:
@@ -148,48 +48,39 @@ def redirect_failed_starts(directory: Path) -> None:
     failed_start._locate_spare = locate_redirected
 
 
-def _describe_surroundings() -> tuple[dict[str, str], str]:
-    """Return the environment variables that a fork inherits from the server, and the network namespace."""
-    ignored = "PYTEST_CURRENT_TEST", _FORWARDED_VARIABLE
-    variables = {name: value for name, value in os.environ.items() if name not in ignored}
-    return variables, Path("/proc/thread-self/ns/net").resolve().name  # a constant on a system without /proc
-
-
-def _wait_for_request(requests: socket.socket) -> list[int]:
-    """Fork for each request, and return its descriptors in the fork. Exit when the test process closes the socket."""
+def _wait_for_request(listener: socket.socket) -> socket.socket:
+    """Fork for each request, and return its connection in the fork. Exit when the test process closes our input."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # leaves no zombies
-    with requests:
-        while descriptors := socket.recv_fds(requests, 1, 4)[1]:
+    with listener:
+        while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
+            connection, _ = listener.accept()
             if os.fork() == 0:
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                return descriptors
-            for descriptor in descriptors:
-                os.close(descriptor)
+                return connection
+            connection.close()
     sys.exit()
 
 
-def _prepare_command(connection_descriptor: int, *standard_streams: int) -> bool:
-    """Read a request, and fork again. The parent reports the pid and the exit code.
-
-    The child returns to run the command, with whether that is a venue.
-    """
-    with socket.socket(fileno=connection_descriptor) as connection, connection.makefile() as request:
-        sys.argv, directory, timeout_s, is_venue, token = json.load(request)
+def _prepare_command(connection: socket.socket) -> None:
+    """Read a request, and fork again. The parent reports the pid and the exit code, and the child returns."""
+    with connection, connection.makefile() as request:
+        standard_streams = socket.recv_fds(connection, 1, 3)[1]
+        sys.argv, directory, timeout_s, variables = json.load(request)
         if pid := os.fork():
-            connection.sendall(b"%*d" % (_NUMBER_BYTES, pid))
-            connection.sendall(b"%*d" % (_NUMBER_BYTES, os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
+            for descriptor in standard_streams:  # or the reader of a pipe would not see its end
+                os.close(descriptor)
+            connection.sendall(struct.pack("q", pid))
+            connection.sendall(struct.pack("q", os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])))
             os._exit(0)
     for target, descriptor in enumerate(standard_streams):
         os.dup2(descriptor, target)
         os.close(descriptor)
     os.chdir(directory)
-    if token is not None:
-        os.environ[_FORWARDED_VARIABLE] = token
+    os.environ.update(variables)
     signal.alarm(timeout_s)
-    return is_venue
 
 
-def _serve(requests: socket.socket, failed_starts: Path) -> None:
+def _serve(listener: socket.socket, failed_starts: Path) -> None:
     """Import the program, which may be an earlier release, and run each request in a fork."""
     exit_code: object = "unknown"
 
@@ -216,7 +107,8 @@ def _serve(requests: socket.socket, failed_starts: Path) -> None:
     gc.freeze()
     gc.enable()
     try:
-        if _prepare_command(*_wait_for_request(requests)):
+        _prepare_command(_wait_for_request(listener))
+        if _SUPERVISORS.intersection(sys.argv[1:2]):
             forked_venue.run_supervisor()
         else:
             console_script.main()

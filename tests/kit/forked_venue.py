@@ -1,8 +1,8 @@
 """Runs `ordinal` so that a venue's processes share one import: `python forked_venue.py run CONFIG`.
 
 This program imports every service, and forks idle spares before it becomes the supervisor. When the supervisor starts
-a process for the first time, a spare takes its place. A spare is a real child, so the supervisor watches, signals and
-reaps it as usual. A restart runs the real command. The command server does the same without the imports.
+a process, a spare takes its place. A spare is a real child, so the supervisor watches, signals and reaps it as usual.
+The command server does the same without the imports.
 
 Forks share their modules and their hash seed, and so could hide a missing import or a replica that depends on that
 seed. Tests with the fixture `real_starts` therefore start every process as in production.
@@ -16,10 +16,13 @@ import runpy
 import signal
 import subprocess
 import sys
+import tomllib
+from contextlib import suppress
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TextIO
 
-_SPARES = 16
+_MAX_SPARES = 16
 """More than the processes of most tests. Any further ones run the real command."""
 _COMMAND_LINE = "ordinal.cli.console_script"
 _ENTRY_MODULES = (_COMMAND_LINE, "ordinal.supervisor.host", "ordinal.fix_tools.bots.run_bots", "ordinal.game.server")
@@ -69,7 +72,7 @@ def import_services() -> None:
 def run_supervisor() -> None:
     """Fork the spares, and run the command line in this process."""
     spares: list[Spare] = []
-    for _ in range(_SPARES):
+    for _ in range(_count_spares()):
         reader, writer = os.pipe()
         spares.append(Spare(os.fork(), os.fdopen(writer, "w")))
         if spares[-1].pid == 0:
@@ -81,14 +84,20 @@ def run_supervisor() -> None:
     importlib.import_module(_COMMAND_LINE).main()
 
 
-def _start_children_in(spares: list[Spare]) -> None:
-    started: list[list[str]] = []
+def _count_spares() -> int:
+    """Return how many processes the command may start. Unused forks would be much of a small venue's start."""
+    with suppress(IndexError, OSError, ValueError):
+        config = tomllib.loads(Path(sys.argv[2]).read_text())
+        if "node" not in config and (config.get("venue", {}).get("layout") == "single" or "process" in config):
+            return len(config.get("process", ())) + 3  # for that of the layout, the bots, or restarts
+    return _MAX_SPARES
 
+
+def _start_children_in(spares: list[Spare]) -> None:
     def start(command: list[str], **options: Any) -> Spare | subprocess.Popen[bytes]:
         modules = [word for word in command if word in _ENTRY_MODULES]
-        if not modules or not spares or command in started:
+        if not modules or not spares or command[0] != sys.executable:
             return subprocess.Popen(command, **options)
-        started.append(command)
         spare = spares.pop()
         os.setpgid(spare.pid, spare.pid)
         with spare.requests:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.program import ORDINAL, find_command_server
 from tests.tidy.sources import ROOT
 
 if TYPE_CHECKING:  # only the long tests install Playwright
@@ -47,7 +48,10 @@ class Guide:
 
 
 class Terminal:
-    """A shell in the reader's directory, with this Python's environment activated."""
+    """A shell in the reader's directory, with this Python's environment activated.
+
+    Its `ordinal` is a fork of the command server, unless the test has the fixture `real_starts`.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -55,6 +59,8 @@ class Terminal:
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
         self.environment["PIP_COMPILE"] = "0"  # half the time of an installation, mostly for modules that stay unused
         self.environment["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
+        if server := find_command_server(None):
+            self.environment["PATH"] = f"{server.write_stand_in(ORDINAL)}:{self.environment['PATH']}"
 
     def move_ports(self, text: str) -> str:
         """Replace the default ports in `text` with those of this terminal."""

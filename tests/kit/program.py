@@ -5,11 +5,11 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from tests.kit.command_server import CommandServer
+from tests.kit.command_client import CommandServer, Fork
 from tests.kit.waiting import DEADLINE_S
 from tests.tidy.sources import PACKAGES, ROOT
 
@@ -76,19 +76,29 @@ def ordinal(
     sources: Path | None = None,
     cwd: Path | None = None,
     timeout_s: float = DEADLINE_S,
+    variables: Mapping[str, str] | None = None,
 ) -> subprocess.CompletedProcess[str]:
-    """Run `ordinal` to completion."""
+    """Run `ordinal` to completion. `variables` are added to its environment."""
     if server := find_command_server(sources):
-        return server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), timeout_s)
+        return server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), timeout_s, variables or {})
     return subprocess.run(
         [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=timeout_s, check=False,
-        env=environment(sources), cwd=cwd,
+        env={**environment(sources), **(variables or {})}, cwd=cwd,
     )  # fmt: skip
 
 
+def start_ordinal(
+    *arguments: str, sources: Path | None = None, cwd: Path | None = None
+) -> Fork | subprocess.Popen[bytes]:
+    """Start `ordinal` with the test's own output. The caller must stop it, and wait for it."""
+    if server := find_command_server(sources):
+        return server.start([ORDINAL, *arguments], cwd or Path.cwd())
+    return subprocess.Popen([ORDINAL, *arguments], cwd=cwd, env=environment(sources))
+
+
 def assert_audit_passes(config: Path, data: Path, hash_seed: str = "random") -> str:
-    """Assert that the audit passes with the given PYTHONHASHSEED, and return its output."""
-    command, seeded = [ORDINAL, "audit", config, "--data", data], os.environ | {"PYTHONHASHSEED": hash_seed}
-    audit = subprocess.run(command, capture_output=True, text=True, timeout=10 * DEADLINE_S, check=False, env=seeded)
+    """Assert that the audit passes, and return its output. `hash_seed` needs the fixture `real_starts`."""
+    arguments, seeded = ("audit", str(config), "--data", str(data)), {"PYTHONHASHSEED": hash_seed}
+    audit = ordinal(*arguments, timeout_s=10 * DEADLINE_S, variables=seeded)
     assert audit.returncode == 0, audit.stdout + audit.stderr
     return audit.stdout

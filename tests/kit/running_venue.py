@@ -90,7 +90,7 @@ class RunningVenue:
         server = None if program or detached else find_command_server(sources)
         with self._output.open("wb") as stdout, self.log.open("ab") as stderr:
             if server is not None:
-                self.process = server.start_venue(["ordinal", *arguments], stdout, stderr)
+                self.process = server.start(["ordinal", *arguments], Path.cwd(), stdout.fileno(), stderr.fileno())
             else:
                 self.process = subprocess.Popen(
                     [*(program or select_venue_program(sources)), *arguments],

@@ -19,7 +19,7 @@ from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 from tests.processes.memory_samples import count_growth, install_probe, measure
 from tests.soak import soak_after, soak_except
 
-pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
+pytestmark = pytest.mark.long
 
 LOST_REPLICAS = (("standard", "a"), ("standard", "b"), ("low-latency", "b"), ("parallel", "a"), ("parallel", "b"))
 ROUNDS = 4 * PAGE
@@ -97,6 +97,7 @@ async def trade_and_cancel(venue: RunningVenue, prefix: str) -> None:
 
 
 @pytest.mark.parametrize("layout", soak_after(1, ("single", "low-latency", "standard", "parallel")))
+@pytest.mark.usefixtures("real_starts")
 async def test_no_process_grows_under_load(layout: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000, remembered_trades=100)
     text = config.read_text().replace("remembered_orders = 20000", "remembered_orders = 100")
@@ -123,6 +124,7 @@ def list_open_files(process: Path) -> list[str]:
     return [target.name.partition(":")[0] for target in targets]
 
 
+@pytest.mark.usefixtures("real_starts")
 async def test_checkpoint_child_keeps_no_socket_and_no_lock(scratch: Path) -> None:
     config = write_demo(scratch, append="\n[limits]\ncheckpoint_records = 500\n", clearing=True, layout="single")
     (scratch / "sitecustomize.py").write_text(HELD_CHILD)

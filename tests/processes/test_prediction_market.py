@@ -5,7 +5,6 @@ import csv
 import json
 import re
 import shlex
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -18,7 +17,7 @@ from ordinal import AsyncClient, Client, RejectError
 from ordinal.client import ApiError, Instrument, Session, Token, connect_admin
 from tests.kit.fix_client import values
 from tests.kit.guide import Guide, Terminal
-from tests.kit.program import ORDINAL, ordinal
+from tests.kit.program import ordinal, start_ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, until_equal, wait_for
 
@@ -122,8 +121,7 @@ async def test_later_contracts_get_the_defaults_and_only_an_administrator_may_lo
 @contextmanager
 def ingesting(venue: RunningVenue, directory: Path) -> Iterator[None]:
     (directory / "books.toml").write_text(INGESTION.format(port=venue.drop_copy_port, password=PASSWORD))
-    with (directory / "books.log").open("wb") as log:
-        process = subprocess.Popen([ORDINAL, "dropcopy", "run", "books.toml"], cwd=directory, stdout=log, stderr=log)
+    process = start_ordinal("dropcopy", "run", "books.toml", cwd=directory)
     try:
         yield
     finally:

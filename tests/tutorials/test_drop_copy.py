@@ -17,8 +17,11 @@ GATE_OFFSET = 180
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    """A terminal with a free port for the order gate. It ends the service that a failed test has left running."""
+def terminal(tmp_path: Path, real_starts: None) -> Iterator[Terminal]:
+    """A terminal with a free port for the order gate. It ends the service that a failed test has left running.
+
+    The reader kills the service by its pid, which must therefore not be that of a stand-in.
+    """
     terminal = Terminal(tmp_path)
     terminal.port_base = free_port_base((*PORT_OFFSETS, GATE_OFFSET))
     yield terminal

@@ -1,7 +1,6 @@
 """Output and exit codes of the `ordinal` commands, on running and stopped venues."""
 
 import json
-import os
 import re
 import shlex
 import signal
@@ -94,7 +93,7 @@ def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: Running
 
 @pytest.mark.long
 def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data") as venue:
+    with running_venue(tmp_path / "data", SINGLE) as venue:
         address, data = f"127.0.0.1:{venue.order_entry_port}", str(venue.data)
         typed = "buy GAMA 7 @ 10.40\nsell GAMA 5 @ 10.55\nsell GAMA 20 @ 10.60\norders\n"
         done = ordinal("client", address, "--session", "ACME-1", "--password", "demo", stdin=typed)
@@ -448,7 +447,7 @@ def test_the_shell_completes_the_names_of_a_config(typed: list[str], names: list
         "_ORDINAL_COMPLETE": "complete_bash", "COMP_WORDS": " ".join(["ordinal", *typed]), "COMP_CWORD": str(len(typed))
     }  # fmt: skip
     asked["ORDINAL_CONFIG"] = CONFIG
-    done = subprocess.run([ORDINAL], env=os.environ | asked, capture_output=True, text=True, check=False)
+    done = ordinal(variables=asked)
     assert (done.stdout.split(), done.stderr) == (names, "")
 
 

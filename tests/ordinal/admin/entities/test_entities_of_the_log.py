@@ -1,8 +1,6 @@
 """Tools and later starts work with entities that the log has and the config lacks."""
 
 import asyncio
-import os
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,7 +10,7 @@ from exchange.record_text import record_to_json, record_to_line
 from gateway.sessions.credentials import hashed_password
 from tests.kit.configs import PASSWORD_HASH, write_demo
 from tests.kit.operations import add_credentials, administer, apply
-from tests.kit.program import ORDINAL, ordinal
+from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import until, wait_until
 from tests.ordinal.fix_tools.books import read_book
@@ -79,7 +77,7 @@ def test_the_shell_completes_their_names(stopped: RunningVenue, typed: str, name
     words = typed.replace("CONFIG", str(stopped.config)).replace("DATA", str(stopped.data))
     asked = {"_ORDINAL_COMPLETE": "complete_bash", "COMP_WORDS": f"ordinal {words}"}
     asked["COMP_CWORD"] = str(len(typed.split()))
-    done = subprocess.run([ORDINAL], env=os.environ | asked, capture_output=True, text=True, check=False)
+    done = ordinal(variables=asked)
     assert (done.stdout.split(), done.stderr) == (names, "")
 
 

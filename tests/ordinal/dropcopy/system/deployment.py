@@ -10,8 +10,9 @@ from pathlib import Path
 
 from pyarrow import parquet
 
+from tests.kit.command_client import Fork
 from tests.kit.ports import free_port
-from tests.kit.program import ORDINAL, environment, ordinal
+from tests.kit.program import ordinal, start_ordinal
 from tests.kit.running_venue import http
 from tests.kit.waiting import DEADLINE_S
 
@@ -28,7 +29,7 @@ class Deployment:
         self._arguments = ["dropcopy.toml", *(["--db", database_url] if database_url else [])]
         connect, serve = ["--connect", f"127.0.0.1:{venue_port}"], ["--http", f"127.0.0.1:{self.http_port}"]
         self._options = {"run": connect + serve, "record": connect, "consume": serve}
-        self._processes: dict[str, subprocess.Popen] = {}
+        self._processes: dict[str, Fork | subprocess.Popen] = {}
 
     def __enter__(self) -> Deployment:
         return self
@@ -38,8 +39,8 @@ class Deployment:
             self.stop(name)
 
     def start(self, name: str = "run") -> None:
-        command = [ORDINAL, "dropcopy", name, *self._arguments, *self._options[name]]
-        self._processes[name] = subprocess.Popen(command, cwd=self.directory, env=environment(self.sources))
+        arguments = *self._arguments, *self._options[name]
+        self._processes[name] = start_ordinal("dropcopy", name, *arguments, cwd=self.directory, sources=self.sources)
 
     def stop(self, name: str = "run", number: int = signal.SIGKILL) -> int:
         self._processes[name].send_signal(number)

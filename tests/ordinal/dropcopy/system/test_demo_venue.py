@@ -13,7 +13,7 @@ import pytest
 from sqlalchemy import text
 
 from ordinal.dropcopy.database.store import Database
-from tests.kit.configs import DEMO, SINGLE
+from tests.kit.configs import SINGLE
 from tests.kit.running_venue import running_venue
 from tests.kit.wire import split_tags
 from tests.ordinal.dropcopy.rig import CONFIG
@@ -28,12 +28,11 @@ PROGRESS = {
 
 
 @pytest.fixture
-def venue(tmp_path, request):
-    with running_venue(tmp_path / "venue", getattr(request, "param", DEMO)) as venue:
+def venue(tmp_path):
+    with running_venue(tmp_path / "venue", SINGLE) as venue:
         yield venue
 
 
-@pytest.mark.parametrize("venue", [SINGLE], ids=["single"], indirect=True)
 async def test_first_trade_appears_in_positions(tmp_path, venue, database_url):
     url = None if database_url.startswith("sqlite") else database_url  # SQLite is the config's own database
     with Deployment(tmp_path, CONFIG.read_text(), url, venue.drop_copy_port) as member:
