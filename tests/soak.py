@@ -18,6 +18,6 @@ def soak_after(count: int, values: Iterable[object]) -> list[object]:
     return [pytest.param(value, marks=pytest.mark.soak if index >= count else ()) for index, value in enumerate(values)]
 
 
-def count_examples(in_soak: int) -> int:
-    """Return Hypothesis's `max_examples`: `in_soak` if ALL_EXAMPLES is set, as in `make soak`, and else a quarter."""
-    return in_soak if os.environ.get("ALL_EXAMPLES") else in_soak // 4
+def scale_for_ci(in_soak: int) -> int:
+    """Return the size of a load or a search: `in_soak` if FULL_SIZE is set, as in `make soak`, and else a quarter."""
+    return in_soak if os.environ.get("FULL_SIZE") else in_soak // 4

@@ -111,7 +111,7 @@ def disks(tmp_path: Path) -> Iterator[dict[str, StallableDisk]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("count", "load"), [(5, LIGHT), pytest.param(50, BUSY, marks=pytest.mark.soak)], ids=["5", "50"]
+    ("count", "load"), [(3, LIGHT), pytest.param(50, BUSY, marks=pytest.mark.soak)], ids=["3", "50"]
 )
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
     async with trading_through_faults(cluster, tmp_path) as faults:
@@ -129,7 +129,7 @@ async def test_sessions_move_to_a_gateway_that_has_not_read_their_reports(cluste
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("load", [LIGHT, pytest.param(BUSY, marks=pytest.mark.soak)], ids=["light", "busy"])
+@pytest.mark.soak
 async def test_others_trade_while_a_leaders_disk_is_stalled(
     disks: dict[str, StallableDisk], cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -160,6 +160,7 @@ def test_venue_is_backed_up_and_restored_under_the_unit(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.soak
 def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(tmp_path: Path) -> None:
     storage, upgrade = Guide("docs/venue/storage.md"), Guide("docs/venue/upgrade.md")
     (key,), (add_disk,) = (storage.take("Add a second disk", language) for language in ("toml", "bash"))
@@ -261,6 +262,7 @@ def list_commands(file: str, key: str) -> str:
     return " && ".join(re.findall(rf"^{key}=(.+)$", (ROOT / "config/systemd" / file).read_text(), re.MULTILINE))
 
 
+@pytest.mark.soak
 def test_config_of_init_runs_as_a_node_under_the_units(tmp_path: Path) -> None:
     install, _ = Guide("docs/venue/cluster.md").take("Run a node under systemd")
     prepare, start, reload = (

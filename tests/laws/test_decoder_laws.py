@@ -46,7 +46,7 @@ from tests.laws.programs import (
     rulebook_program,
     small_pages,
 )
-from tests.soak import count_examples, soak_after
+from tests.soak import scale_for_ci, soak_after
 
 ROOT = Path(__file__).resolve().parents[2]
 each_decoder = pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
@@ -216,7 +216,7 @@ given_hostile_records = given(st.lists(st.tuples(streams, hostile_payloads), min
 
 @pytest.mark.long
 @given_hostile_records
-@settings(max_examples=count_examples(300))
+@settings(max_examples=scale_for_ci(300))
 def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None:
     """For any bytes: order streams get a response, outputs are valid records, and the state remains restorable."""
     for case in CASES:
@@ -260,7 +260,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
         )
     ]
 )
-@settings(max_examples=count_examples(300))
+@settings(max_examples=scale_for_ci(300))
 def test_quarantined_record_is_rejected_without_changing_state(hostile: Hostile) -> None:
     """The resulting rejects must also render as FIX messages. A skipped budget instruction suspends budgets."""
     hostile = [(stream, payload) for stream, payload in hostile if stream != "credit"]
@@ -279,7 +279,7 @@ hostile_ledger_records = st.sampled_from(ledger_inputs).flatmap(
 
 @pytest.mark.long
 @given(st.lists(hostile_ledger_records, min_size=4, max_size=12))
-@settings(max_examples=count_examples(100))
+@settings(max_examples=scale_for_ci(100))
 def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile: Hostile) -> None:
     applying, skipping = funded(ACME=5_000, BOLT=5_000), funded(ACME=5_000, BOLT=5_000)
     before = deepcopy(skipping.transactor.ledger.state)
@@ -300,7 +300,7 @@ hostile_credit_records = st.sampled_from(credit_inputs).flatmap(
 
 @pytest.mark.long
 @given(st.lists(hostile_credit_records, min_size=4, max_size=12))
-@settings(max_examples=count_examples(60))
+@settings(max_examples=scale_for_ci(60))
 def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> None:
     for kind, partition in (("matcher", "sym-1"), ("transactor", "clearing"), ("risk", "clearing")):
         case = next(case for case in CASES if case.name == kind)
@@ -308,7 +308,7 @@ def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> N
 
 
 @given(st.lists(hostile_credit_records, min_size=1, max_size=4))
-@settings(max_examples=count_examples(30))
+@settings(max_examples=scale_for_ci(30))
 def test_quarantined_credit_records_never_raise(hostile: Hostile) -> None:
     matcher, history = Matcher("sym-1"), credit_program("sym-1", 7, 60)
     apply_all(matcher, history)
@@ -325,7 +325,7 @@ hostile_rulebook_records = st.sampled_from(rulebook_inputs).flatmap(
 
 @pytest.mark.long
 @given(st.lists(hostile_rulebook_records, min_size=4, max_size=12))
-@settings(max_examples=count_examples(60))
+@settings(max_examples=scale_for_ci(60))
 def test_altered_and_reordered_rulebook_records_never_raise(hostile: Hostile) -> None:
     for case in CASES:
         if case.inputs is rulebook_program:

@@ -17,7 +17,9 @@ from tests.ordinal.dropcopy.system.deployment import Deployment
 
 @pytest.mark.long
 async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -> None:
-    config = write_demo(tmp_path, DISTANT_DAY_END, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True)
+    config = write_demo(
+        tmp_path, DISTANT_DAY_END, append="[limits]\nstall_timeout_ms = 120_000\n", clearing=True, layout="single"
+    )
     with (
         running_venue(tmp_path / "data", config) as venue,
         Deployment(tmp_path, CONFIG.read_text(), None, venue.drop_copy_port) as back_office,

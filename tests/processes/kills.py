@@ -15,8 +15,9 @@ from tests.kit.load.report_check import check_run
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
+from tests.soak import scale_for_ci
 
-RATE = 5_000
+RATE = scale_for_ci(5_000)
 SECONDS = 5
 KILLS = 4
 MSG_SEQ_NUM = re.compile(rb"\x0134=(\d+)\x01")

@@ -10,7 +10,7 @@ import pytest
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.running_venue import running_venue
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.soak
 
 NAMES = {
     "symbol": ["ALFA", "GAMA", "NEW"],
@@ -22,15 +22,7 @@ NAMES = {
 """Values for half of the path parameters, because a random name gets no further than a 404."""
 
 
-@pytest.mark.parametrize(
-    "options",
-    [
-        "--phases fuzzing --max-examples 10 --generation-deterministic",
-        pytest.param("--phases coverage,fuzzing --max-examples 300", marks=pytest.mark.soak),
-    ],
-    ids=["short", "long"],
-)
-def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
+def test_no_request_causes_a_server_error(tmp_path: Path) -> None:
     settings = "".join(f"[dictionaries.{key}]\nvalues = {json.dumps(values)}\n" for key, values in NAMES.items())
     settings += "[parameters]\n"
     settings += "".join(f'"path.{key}" = {{ dictionary = "{key}", probability = 0.5 }}\n' for key in NAMES)
@@ -50,7 +42,8 @@ def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
                 "--header", f"Authorization: Bearer {token}",
                 "--checks", "not_a_server_error,response_schema_conformance",
                 "--request-timeout", "120",  # the first query starts a child process, which has a low priority
-                "--suppress-health-check", "all", "--no-shrink", *options.split(),
+                "--suppress-health-check", "all", "--no-shrink",
+                "--phases", "coverage,fuzzing", "--max-examples", "300",
             ]  # fmt: skip
             done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=3_600, check=False)
             assert done.returncode == 0, done.stdout + done.stderr + venue.log_tail()

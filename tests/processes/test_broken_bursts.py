@@ -20,9 +20,9 @@ from tests.kit.load.order_program import OrderProgram, seeded_program
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.processes.resends import accepted_ids, order_ids, unanswered_requests
-from tests.soak import soak_except
+from tests.soak import scale_for_ci, soak_except
 
-RATE, SECONDS = 4_000, 4
+RATE, SECONDS = scale_for_ci(4_000), 4
 BREAKS_AFTER_S = 1.5
 WINDOW, DEADLINE_S = 100, 60
 
@@ -71,7 +71,7 @@ async def resubmit(venue: RunningVenue, rest: OrderProgram) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(("layout", "seed"), soak_except([("low-latency", 0)], product(ALL_LAYOUTS, range(3))))
 async def test_orders_are_accepted_once_after_gateway_kill(layout: str, seed: int, scratch: Path) -> None:
-    config = set_layout(config_with(scratch, checkpoint_records=3_000), layout)
+    config = set_layout(config_with(scratch, checkpoint_records=scale_for_ci(3_000)), layout)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
 
     async def kill_the_gateway(venue: RunningVenue) -> None:
@@ -97,7 +97,7 @@ async def test_orders_are_accepted_once_after_gateway_kill(layout: str, seed: in
 async def test_orders_are_accepted_once_after_venue_restart(
     layout: str, disrupt: Callable[[RunningVenue], Awaitable[None]], seed: int, scratch: Path
 ) -> None:
-    config = set_layout(config_with(scratch, checkpoint_records=3_000), layout)
+    config = set_layout(config_with(scratch, checkpoint_records=scale_for_ci(3_000)), layout)
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
     with running_venue(scratch / "data", config) as venue:
         rest = await burst(venue, program, disrupt)

@@ -17,7 +17,6 @@ from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.running_venue import running_venue
-from tests.soak import soak_after
 
 CONSOLES = [f"C{number}" for number in range(100)]
 BOTS = [f"B{number}" for number in range(30)]
@@ -121,8 +120,8 @@ def write_class(directory: Path) -> Path:
     return config
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("attempts", soak_after(1, [4, 1]))
+@pytest.mark.soak
+@pytest.mark.parametrize("attempts", [4, 1])
 async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path, attempts: int) -> None:
     """One attempt is enough only on a machine that is fast enough for the class, which CI's need not be."""
     failures: Counter[str] = Counter()

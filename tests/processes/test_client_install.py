@@ -163,6 +163,7 @@ def test_the_client_needs_nothing_of_posix(student: Environment, url: str) -> No
 
 
 @pytest.mark.parametrize(("platform", "python"), [("win_amd64", "3.14"), ("macosx_11_0_arm64", "3.15")])
+@pytest.mark.soak
 def test_the_dependencies_have_wheels_for_other_systems(
     wheel_url: str, tmp_path: Path, platform: str, python: str
 ) -> None:
@@ -212,6 +213,7 @@ def test_a_command_writes_the_wheel_that_a_venue_serves(wheel_url: str, tmp_path
     assert (refused.returncode, refused.stderr) == (2, f"{path}: file exists; allowed: a writable directory\n")
 
 
+@pytest.mark.soak
 def test_a_type_checker_knows_the_client_and_the_fixture(student: Environment, tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text(TYPED_TEST)
     checked = run(tmp_path, sys.executable, "-m", "mypy", "--python-executable", student.python, "bot.py")
@@ -249,6 +251,7 @@ def test_the_release_of_the_command_is_checked(student: Environment, tmp_path: P
     assert error in start_sandbox(student, tmp_path)
 
 
+@pytest.mark.soak
 def test_a_generated_client_has_every_operation(url: str, tmp_path: Path) -> None:
     tools = Environment(tmp_path / "venv")
     tools.pip("install", "--no-compile", GENERATOR)

@@ -41,7 +41,7 @@ def config_with_committer(directory: Path, settle_level: int) -> Path:
 
 
 async def trade(venue: RunningVenue) -> None:
-    """Send a few thousand orders and wait for the responses."""
+    """Send orders for a second, and wait for the responses."""
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     client = await LoadClient.connect(venue.host, venue.order_entry_port, COMP_IDS)
     client.load(program, window=0)
@@ -97,6 +97,7 @@ async def test_second_disk_is_filled_while_trading_and_then_required(scratch: Pa
     assert records(data / OTHER_DISK, durable) == records(data, durable)
 
 
+@pytest.mark.soak
 async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with running_venue(data, config) as venue:

@@ -25,11 +25,11 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.cut_line import Proxy
 from tests.processes.logged_reports import expected_reports, reports_in
-from tests.soak import soak_after
+from tests.soak import scale_for_ci, soak_after
 
-CUTS = 20
+CUTS = scale_for_ci(20)
 REQUESTS_BETWEEN = 260
-"""Requests between disconnects. With responses and fills, a run exceeds 10,000 messages excluding resends."""
+"""Requests between disconnects. With responses and fills, each turn exceeds 500 messages excluding resends."""
 STATE = (11, 37, 39, 38, 14, 151, 44, 54, 55)
 """The order-state tags of an ExecutionReport that are the same in every FIX version."""
 LIVE = ("0", "1")
@@ -187,7 +187,7 @@ async def assert_in_sync(member: Member, expected: dict[str, tuple[str, ...]]) -
     accepted_logons = sum(msg_type == "A" and "|49=ORDINAL|" in text for msg_type, text in traffic)
     assert (accepted_logons, types["5"]) == (CUTS + 1, 0)
     assert (member.received, member.duplicates) == (expected, [])
-    assert (new >= 10_000, member.proxy.cuts) == (True, CUTS)
+    assert (new >= 500 * CUTS, member.proxy.cuts) == (True, CUTS)
 
 
 ONE_OF_EACH = (QuickFix, Version.FIX_5_0_SP2), (FixCore, Version.FIX_4_2), (AsyncFix, Version.FIX_4_4)

@@ -18,6 +18,7 @@ def test_only_the_offender_is_rejected(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_halt_cancel_order_and_health_succeed_beside_http_floods(tmp_path: Path) -> None:
     forms = ["One-byte chunks", "Empty WebSocket fragments"]
     (table,) = floods.measure(Options(scale=0.5), tmp_path, forms, [("single", False)])

@@ -105,6 +105,7 @@ async def rebuild_book(subscriber: NodeMember, snapshot: Json, last_price: float
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_jspurefix_keeps_its_store_across_resets_and_sandboxes(tmp_path: Path) -> None:
     require_jspurefix()
 

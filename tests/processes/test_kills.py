@@ -1,6 +1,6 @@
 """Processes are killed under load. Every client must receive every report exactly once, and the audit must pass.
 
-A venue receives 5,000 requests per second over eight sessions while a process is sent SIGKILL at random times. Each run
+A venue receives thousands of requests over eight sessions while a process is sent SIGKILL at random times. Each run
 has four kills, because the supervisor pauses after five within a minute. Checkpoints are frequent, so most restarts
 restore one. Kills of a process that runs the gateway disconnect the clients, and are in test_broken_bursts.py.
 """
@@ -13,7 +13,7 @@ import pytest
 from tests.kit.configs import SEPARATE, set_layout
 from tests.kit.load.config import config_with
 from tests.processes.kills import load_with_kills
-from tests.soak import soak_except
+from tests.soak import scale_for_ci, soak_except
 
 pytestmark = pytest.mark.long
 
@@ -44,7 +44,7 @@ PAIRS = (
 
 
 def write_config(scratch: Path, layout: str) -> Path:
-    return set_layout(config_with(scratch, checkpoint_records=3_000), layout)
+    return set_layout(config_with(scratch, checkpoint_records=scale_for_ci(3_000)), layout)
 
 
 @pytest.mark.parametrize("role", [MATCHER_A, "sequencer"])

@@ -38,6 +38,7 @@ def test_one_pause_decides_only_the_worst_round() -> None:
 
 @pytest.mark.long
 @needs_quickfix
+@pytest.mark.soak
 def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path) -> None:
     options = Options(targets=("standard", "quickfix"), rates=(200, 2_000), rounds=1, scale=0.02)
     tables = latency.measure(options, tmp_path)

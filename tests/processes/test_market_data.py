@@ -194,6 +194,7 @@ async def test_quickfix_books_equal_ordinal_book_after_kills(scratch: Path, layo
         assert all(len(set(book.trade_ids)) == len(book.trade_ids) for book in books)
 
 
+@pytest.mark.soak
 def test_quickfix_book_has_the_transact_time_of_the_replace_that_it_shows(scratch: Path) -> None:
     with running_venue(scratch / "venue", write_demo(scratch, market_data=True)) as venue:
         for name, version in SESSIONS.items():

@@ -319,6 +319,7 @@ def find_gateway_of(venue: RunningVenue, session: str) -> Path:
     return next(venue.data.glob(f"*/run/{logon['process']}.sock"))
 
 
+@pytest.mark.soak
 async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_cluster(tmp_path, funded=True)) as venue:  # n3 has no gateway
         first, second = (f"http://{venue.host}:{venue.http_port + number}" for number in (0, 2))

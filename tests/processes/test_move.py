@@ -138,6 +138,7 @@ async def check_cancel_on_disconnect(venue: RunningVenue, cl_ord_id: str) -> Non
     wait_until(lambda: cl_ord_id not in venue.output("admin", "orders", "--participant", "CRUX"))
 
 
+@pytest.mark.soak
 async def test_a_venue_moves_to_a_cluster_and_back_with_everything(tmp_path: Path, postgres: PostgresServer) -> None:  # noqa: F811
     first = create_venue(tmp_path, add_second_disk(tmp_path), append=CONTRACT + DEFAULT_CLOCK)
     cluster, last, backups = first.as_cluster("cluster", nodes=3), first.as_host("last"), str(tmp_path / "backups")
@@ -230,6 +231,7 @@ async def test_a_move_that_is_killed_at_any_step_leaves_one_side_and_can_be_comp
     assert last.run("audit").returncode == 0
 
 
+@pytest.mark.soak
 async def test_a_crashed_venue_moves_with_its_pending_kill_switch_and_skips_sequence_numbers(tmp_path: Path) -> None:
     first = create_venue(tmp_path, *SPREAD, append=SEQUENCER_2, layout="separate")
     cluster = create_venue(tmp_path / "plain").as_cluster("cluster", nodes=1)._replace(port_base=first.port_base)

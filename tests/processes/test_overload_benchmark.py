@@ -25,6 +25,7 @@ BURST = UNHARMED | {"Accepted": "30,000", "Rejected": "0", "Unanswered": "0", "A
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_an_open_and_a_burst_of_all_members_lose_nothing(tmp_path: Path) -> None:
     opened: Figures = {}
 

@@ -103,7 +103,7 @@ def build_sdist(source: Path) -> Path:
     return next(source.parent.glob("*.tar.gz"))
 
 
-@pytest.mark.parametrize("way", soak_after(2, ["zip", "sdist", "checkout", "image"]))
+@pytest.mark.parametrize("way", soak_after(1, ["sdist", "zip", "checkout", "image"]))
 def test_wheel_has_every_file(
     sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
 ) -> None:
@@ -124,6 +124,7 @@ def test_wheel_has_every_file(
     assert [name for name in files if files[name] != expected[name]] == []
 
 
+@pytest.mark.soak
 def test_editable_install_has_the_demo(archive: Path, tmp_path: Path) -> None:
     source, python, empty = unpack(archive, tmp_path), tmp_path / "venv/bin/python", tmp_path / "empty"
     venv.create(tmp_path / "venv", symlinks=True)

@@ -21,7 +21,6 @@ from tests.kit.operations import DEMO_TOKEN, add_credentials
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.memory_samples import count_growth, install_probe, measure
-from tests.soak import soak_after
 
 pytestmark = pytest.mark.usefixtures("real_starts")
 
@@ -117,8 +116,8 @@ def wait_for_monitor(venue: RunningVenue, tls: ssl.SSLContext | None) -> None:
     wait_until(lambda: b"END-OF-WARM-UP" in read_console())
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("has_tls", soak_after(1, [True, False]), ids=["tls", "plain"])
+@pytest.mark.soak
+@pytest.mark.parametrize("has_tls", [True, False], ids=["tls", "plain"])
 def test_no_process_grows_over_reconnects(tmp_path: Path, has_tls: bool) -> None:
     with running_venue(tmp_path / "data", write_venue(tmp_path, has_tls), tmp_path) as venue:
         tls = client_context(tmp_path / "authority.pem", tmp_path / "venue.pem") if has_tls else None

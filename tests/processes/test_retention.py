@@ -40,7 +40,7 @@ async def fill_a_snapshot_page(venue: RunningVenue) -> None:
     acme = await venue.logged_on("ACME-1")
     for number in range(PAGE + 1):
         await acme.order(f"o{number}", "buy 1 BETA 9.80")
-        await acme.until("|150=0|")
+    await acme.until(f"|11=o{PAGE}|")
     await acme.log_off()
 
 

@@ -77,8 +77,11 @@ async def test_quickfix_recovers_from_operator_reset(scratch: Path) -> None:
                 assert client.logons[1:] == RESET_LOGONS
 
 
+@pytest.mark.soak
 async def test_quickfix_recovers_from_scheduled_reset(scratch: Path) -> None:
     due = time.strftime("%H:%M", time.gmtime(time.time() + 1.5 * MINUTE_S))
-    config = write_demo(scratch, NO_FEED_HEARTBEATS, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'))
+    config = write_demo(
+        scratch, NO_FEED_HEARTBEATS, ("[venue]\n", f'[venue]\nsession_reset = "daily {due} UTC"\n'), layout="single"
+    )
     with running_venue(scratch / "data", config) as venue:
         check_reset(scratch, venue, lambda: None)

@@ -12,9 +12,9 @@ from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import check_reports
-from tests.soak import soak_after
+from tests.soak import scale_for_ci, soak_after
 
-RATE, SECONDS = 3_000, 6
+RATE, SECONDS = scale_for_ci(3_000), 6
 HANGS_AFTER_S, HANGS_S = 1.0, 3.0
 
 
@@ -27,7 +27,7 @@ async def hang(venue: RunningVenue, process: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("process", soak_after(1, ["sequencer", "matcher-a", "gateway-1", "partitioner-b", "clock-a"]))
 async def test_brief_hang_causes_no_loss_or_restart(process: str, scratch: Path) -> None:
-    config = config_with(scratch, checkpoint_records=3_000)
+    config = config_with(scratch, checkpoint_records=scale_for_ci(3_000))
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), 1)
     with running_venue(scratch / "data", config) as venue:
         before = await venue.processes()

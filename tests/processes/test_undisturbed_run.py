@@ -11,10 +11,11 @@ from tests.kit.load.report_check import check_run
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
+from tests.soak import scale_for_ci
 
 pytestmark = pytest.mark.usefixtures("real_starts")
 
-ORDERS, RATE = 10_000, 2_000
+ORDERS, RATE = scale_for_ci(10_000), scale_for_ci(2_000)
 
 
 @pytest.mark.long

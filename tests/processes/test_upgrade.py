@@ -278,7 +278,8 @@ def wait_for_next_step(venue: RunningVenue, done: str = "") -> str:
     def read() -> str | None:
         reasons = {check["name"]: check["reason"] for check in venue.health().get("checks", ()) if check["reason"]}
         steps = reasons.get("rules", "").partition(" follow once you ")[2].split(", ")
-        if reasons.keys() == {"rules"} and steps[0] and done not in steps:
+        # Health can still list the start of a process that has just been restarted.
+        if reasons.keys() == {"rules"} and steps[0].startswith(("restart ", "activate ")) and done not in steps:
             return steps[0]
         return "" if done and venue.health()["status"] == "ok" else None
 

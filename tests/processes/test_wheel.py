@@ -109,6 +109,7 @@ def test_stock_quickfix_gets_a_fill_from_the_sandbox(site_packages: Path, tmp_pa
     assert (client.rejected, sandbox.returncode) == ([], 0)
 
 
+@pytest.mark.soak
 def test_demo_runs_beside_modules_that_are_named_like_the_core(site_packages: Path, tmp_path: Path) -> None:
     ordinal, directory, log = program(site_packages, "ordinal"), tmp_path / "firm", tmp_path / "venue.log"
     directory.mkdir()
@@ -145,7 +146,9 @@ async def send_order(client: FixClient, cl_ord_id: str, terms: str, reports: int
 
 @pytest.mark.parametrize("engine", soak_after(1, ["local", "jetstream"]))
 async def test_venue_is_operated_over_http(site_packages: Path, tmp_path: Path, engine: str) -> None:
-    write: Callable[..., Path] = write_cluster if engine == "jetstream" else partial(write_demo, clearing=True)
+    write: Callable[..., Path] = (
+        write_cluster if engine == "jetstream" else partial(write_demo, clearing=True, layout="single")
+    )
     config, ordinal = write(tmp_path, DISTANT_DAY_END, append=LIMITS), str(program(site_packages, "ordinal"))
     path = f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"  # for the NATS server
     with RunningVenue(tmp_path / "data", config, program=("env", path, ordinal)) as venue:

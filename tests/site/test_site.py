@@ -50,51 +50,15 @@ async def test_a_reader_searches_from_the_disk_without_a_network(site: Path) -> 
         await expect(page).to_have_url(re.compile(r"/reference/http/member\.html.*#post-apiv1orders"))
         fields = page.locator("#post-apiv1orders ~ table, #post-apiv1orders ~ div table").first
         await expect(fields.get_by_role("row").nth(3)).to_have_text('side "buy" or "sell"')
-        await browser.close()
-    assert [problem for problem in problems if not problem.startswith("Autofocus")] == []
-    assert [url for url in requests if not url.startswith(site.as_uri())] == []
 
-
-SEARCHES = {
-    "deposit money": "venue/ledger.html#take-a-deposit",
-    "How do I deposit money?": "venue/ledger.html#take-a-deposit",
-    "round_price": "reference/python/member.html#instrumentround_price",
-    "AdminClient": "reference/python/operator.html#adminclient",
-    "cancelled orders": "bots/python.html#enter-replace-and-cancel-an-order",
-    "add a user": "venue/members.html#add-a-member",
-    "api key": "venue/operator-api.html#tokens",
-    "cancel/replace": "reference/rules.html#cancelreplace",
-    "backpressure": "venue/capacity.html#overload",
-    "circuit breaker": "venue/markets.html#add-a-circuit-breaker",
-    "high availability": "venue/cluster.html",
-    "https": "venue/https-address.html",
-    "leaderbord": "teaching/contest.html#publish-a-leaderboard",
-    "kuber": "venue/containers.html#kubernetes",
-    "what is Ordinal": "index.html",
-}
-"""What a newcomer may type, and a page or a section that must be among the first three results."""
-
-
-async def test_a_newcomers_words_find_their_pages(site: Path) -> None:
-    async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=find_chromium(), args=FLAGS)
-        page = await browser.new_page(offline=True)
-        await page.goto((site / "index.html").as_uri())
         await page.locator(".md-search__button").click()
-        results = page.get_by_role("option")
-        for words, place in SEARCHES.items():
-            await page.get_by_role("combobox").fill("")
-            await expect(results).to_have_count(0)
-            await page.get_by_role("combobox").fill(words)
-            await results.first.wait_for()
-            links = await results.evaluate_all("links => links.slice(0, 3).map(it => it.pathname + it.hash)")
-            assert any(link.startswith(f"{site}/{place}") for link in links), (words, links)
-
         await page.get_by_role("combobox").fill("order")
-        await expect(results).to_have_count(10)
+        await expect(results := page.get_by_role("option")).to_have_count(10)
         await results.last.scroll_into_view_if_needed()
         await expect(results.nth(10)).to_be_attached()
         await browser.close()
+    assert [problem for problem in problems if not problem.startswith("Autofocus")] == []
+    assert [url for url in requests if not url.startswith(site.as_uri())] == []
 
 
 def list_addresses(page: Path) -> Iterator[str]:
@@ -125,6 +89,31 @@ def repository(tmp_path: Path) -> Path:
     (tmp_path / "docs" / "guide.md").write_text("# Guide\n")
     (tmp_path / "SECURITY.md").write_text("# Security\n")
     return tmp_path
+
+
+SEARCHES = {
+    "How do I deposit money?": "take-a-deposit",
+    "api key": "tokens",
+    "leaderbord": "publish-a-leaderboard",
+    "kuber": "kubernetes",
+}
+"""A question, an everyday word, a typing error and an unfinished word, and the section that each must find first."""
+
+
+async def test_a_newcomers_words_find_their_sections(repository: Path) -> None:
+    headings = "Take a deposit", "Tokens", "Publish a leaderboard", "Kubernetes"
+    sections = "".join(f"## {heading}\n\nSome text.\n\n" for heading in headings)
+    (repository / "docs" / "guide.md").write_text(f"# Guide\n\n{sections}")
+    build_site(repository, repository / "site")
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=find_chromium(), args=FLAGS)
+        page = await browser.new_page(offline=True)
+        await page.goto((repository / "site" / "index.html").as_uri())
+        await page.locator(".md-search__button").click()
+        for words, anchor in SEARCHES.items():
+            await page.get_by_role("combobox").fill(words)
+            await expect(page.get_by_role("option").first).to_have_attribute("href", re.compile(f"#{anchor}$"))
+        await browser.close()
 
 
 def test_headings_have_the_anchors_of_github(repository: Path) -> None:

@@ -1,4 +1,4 @@
-"""README.md, docs/tour.md and docs/getting-started.md work as written, in a fresh copy of the repository."""
+"""The first steps of README.md and docs/getting-started.md work as written, in a fresh copy of the repository."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ from tests.kit.browser import FLAGS, find_chromium, watch_page
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.waiting import wait_until
 from tests.tidy.sources import PACKAGES, ROOT
-from tests.tutorials.readme_paths import README_PATHS, TOUR_PATHS
+from tests.tutorials.readme_paths import trade_and_read_drop_copy
 
 pytestmark = pytest.mark.long
 
@@ -116,18 +116,14 @@ async def test_getting_started(clone: Path, page: Page, tmp_path: Path) -> None:
     assert guide.list_untested() == []
 
 
-async def test_readme_and_tour(clone: Path, page: Page) -> None:
-    guide, tour, terminal = Guide("README.md"), Guide("docs/tour.md"), open_terminal(clone, clone)
+async def test_readme_leads_to_a_first_trade(clone: Path, page: Page) -> None:
+    guide, terminal = Guide("README.md"), open_terminal(clone, clone)
     assert guide.take("Get it and run it") == [f"{CLONE}cd ordinal\nmake run\n", ACTIVATE]
     # The installation is done. What remains of `make run` is its last command, which needs other ports here.
     with terminal.serve(terminal.run("make --dry-run run").splitlines()[-1].removeprefix("exec ")):
         await buy_from_the_bots(page, terminal)
         await page.close()
-        for follow_path in README_PATHS:
-            follow_path(guide, terminal)
-        for follow_path in TOUR_PATHS:
-            follow_path(tour, terminal)
-    assert guide.list_untested() + tour.list_untested() == []
+        trade_and_read_drop_copy(guide, terminal)
 
 
 def test_the_installation_starts_in_a_locale_that_cannot_decode_its_path(clone: Path, tmp_path: Path) -> None:

@@ -1,10 +1,10 @@
 """The paths of the README and the tour work from end to end. No other test of `make test` starts a server.
 
-`test_front_pages.py` follows the same paths in a fresh installation, and adds the browser.
+`test_front_pages.py` adds a fresh installation and the browser.
 """
 
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
@@ -34,14 +34,19 @@ def test_demo_is_healthy_and_serves_its_console(terminal: Terminal) -> None:
     assert (status, "<title>Ordinal" in page) == (200, True)
 
 
-@pytest.mark.parametrize("follow_path", README_PATHS)
-def test_readme_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
-    follow_path(Guide("README.md"), terminal)
+def test_every_command_of_the_readme_works(terminal: Terminal) -> None:
+    guide = Guide("README.md")
+    guide.take("Get it and run it")
+    for follow_path in README_PATHS:
+        follow_path(guide, terminal)
+    assert guide.list_untested() == []
 
 
-@pytest.mark.parametrize("follow_path", TOUR_PATHS)
-def test_tour_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
-    follow_path(Guide("docs/tour.md"), terminal)
+def test_every_command_of_the_tour_works(terminal: Terminal) -> None:
+    guide = Guide("docs/tour.md")
+    for follow_path in TOUR_PATHS:
+        follow_path(guide, terminal)
+    assert guide.list_untested() == []
 
 
 @needs_quickfix

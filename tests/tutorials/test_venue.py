@@ -1,4 +1,4 @@
-"""A venue that is installed from a wheel follows docs/venue/tutorial.md, and then the restore of backup.md."""
+"""A new venue follows docs/venue/tutorial.md, and then the restore of backup.md."""
 
 import os
 import re
@@ -14,15 +14,18 @@ from tests.kit.browser import FLAGS, expect_rows, find_chromium
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.waiting import DEADLINE_S, until_equal
 from tests.processes.wheel import build_wheel
+from tests.soak import soak_after
 from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture
-def terminal(tmp_path: Path) -> Terminal:
-    """A terminal that has only what the wheel installs."""
-    terminal = Terminal(tmp_path / "operator")
+@pytest.fixture(params=soak_after(1, ["checkout", "wheel"]))
+def terminal(request: pytest.FixtureRequest, tmp_path: Path) -> Terminal:
+    """A terminal with this checkout, or with only what the wheel installs."""
+    terminal = Terminal(tmp_path)
+    if request.param == "checkout":
+        return terminal
     build_wheel(terminal.directory)
     shutil.copy(ROOT / "constraints.txt", terminal.directory)
     terminal.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
@@ -95,7 +98,7 @@ async def follow_tutorial(guide: Guide, terminal: Terminal, page: Page) -> None:
     check("Take a backup", terminal.run(*guide.take("Take a backup")))
 
 
-async def test_tutorial_and_restore_work_from_a_wheel(terminal: Terminal) -> None:
+async def test_tutorial_and_restore_work(terminal: Terminal) -> None:
     chromium, guide = find_chromium(), Guide("docs/venue/tutorial.md")
     terminal.run(*guide.take("Create the venue"))
     config = terminal.directory / "venue.toml"

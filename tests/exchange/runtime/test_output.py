@@ -103,7 +103,7 @@ async def test_venue_opens_trades_and_stops_while_nothing_reads_its_output(tmp_p
     with fifo.open("r+b", buffering=0) as unread:
         fill(unread.fileno())
         program = ["sh", "-c", f'exec "$@" >{fifo} 2>&1', "sh", sys.executable, "-m", "ordinal.cli.console_script"]
-        with RunningVenue(tmp_path / "data", write_demo(tmp_path), program=program) as venue:
+        with RunningVenue(tmp_path / "data", write_demo(tmp_path, layout="low-latency"), program=program) as venue:
             await venue.wait_until_open()
             client = await venue.logged_on("BOLT-1")
             await client.order("A", "buy 1 ALFA 1.00")

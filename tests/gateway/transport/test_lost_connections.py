@@ -15,6 +15,7 @@ from gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import USER_PARTITIONS, Venue, venue
 from tests.kit.waiting import until
+from tests.soak import soak_after
 
 EXPECTING = re.compile(r"expecting (\d+) but")
 
@@ -73,7 +74,7 @@ async def test_orders_of_a_connection_that_was_reset_are_answered_on_the_next_on
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
+@pytest.mark.parametrize("loop", soak_after(1, ["uvloop", "asyncio"]))
 def test_connection_churn_leaks_neither_messages_nor_memory(loop: str) -> None:
     if loop == "uvloop":
         uvloop.run(churn())

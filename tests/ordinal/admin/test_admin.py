@@ -175,6 +175,7 @@ largest_order = 1000
 
 
 @pytest.mark.long
+@pytest.mark.soak
 async def test_participant_added_by_command_can_trade_in_a_new_partition(
     tmp_path: Path,
 ) -> None:

@@ -28,7 +28,7 @@ async def enter(client: FixClient, cl_ord_id: str, terms: str) -> str:
 
 
 async def test_reference_price_moves_the_band_and_an_old_file_does_not_move_it_back(tmp_path: Path) -> None:
-    config = write_demo(tmp_path)
+    config = write_demo(tmp_path, layout="single")
     edit_config(config, ('symbol = "DLTA"\n', 'symbol = "DLTA"\nreference_price = "100"\n'))
     with running_venue(tmp_path / "data", config) as venue:
         client = await venue.logged_on("CRUX-1")
@@ -54,7 +54,7 @@ async def test_reference_price_moves_the_band_and_an_old_file_does_not_move_it_b
 
 
 async def test_members_see_the_band_and_the_end_of_an_auction(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_demo(tmp_path, market_data=True)) as venue:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, market_data=True, layout="single")) as venue:
         units = "--partition", "sym-1", "--tick", "1", "--lot", "1", "--largest-order", "9"
         administer(venue, "instrument", "add", "SEEN", *units, "--price-band", "5", "--reference-price", "1000")
         client, feed = await venue.logged_on("BOLT-1"), await venue.logged_on("BOLT-MD", port=venue.market_data_port)

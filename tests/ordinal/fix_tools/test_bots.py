@@ -144,7 +144,7 @@ async def test_bots_survive_phases_and_kills_and_their_failure_leaves_the_venue_
 
 @pytest.mark.long
 async def test_bots_find_a_distant_price_band_and_continue_there_after_a_restart(tmp_path: Path) -> None:
-    config = write_demo(tmp_path, bots=True)
+    config = write_demo(tmp_path, bots=True, layout="single")
     with running_venue(tmp_path / "data", config) as venue:
         acme = await venue.logged_on("ACME-1")
         await acme.order("buy", "buy 1 DLTA 100.00")

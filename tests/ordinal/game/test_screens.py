@@ -20,7 +20,6 @@ from tests.kit.macos import needs_linux
 from tests.kit.reverse_proxy import PUBLIC_NAME, ReverseProxy
 from tests.kit.running_game import RunningGame
 from tests.kit.waiting import DEADLINE_S
-from tests.soak import soak_after
 
 pytestmark = pytest.mark.long
 
@@ -343,7 +342,8 @@ async def send_forged(room: Classroom, forged: str, path: str, body: object = No
 
 
 @needs_linux
-@pytest.mark.parametrize("proxy", soak_after(1, ["caddy", "nginx"]), indirect=True)
+@pytest.mark.parametrize("proxy", ["caddy", "nginx"], indirect=True)
+@pytest.mark.soak
 async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Classroom) -> None:
     async def join_as_eve(number: int) -> int:
         body = {"code": room.game.join_code, "name": f"Eve {number}"}
@@ -383,6 +383,7 @@ async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Cl
         await expect(projector.locator(".order-book .bid").first).to_have_text("9.0")
 
 
+@pytest.mark.soak
 async def test_player_is_told_of_rejects_and_of_what_the_teacher_does(room: Classroom) -> None:
     teacher, phone = await room.open_teacher(), await join_by_typing(room)
     assert await phone.evaluate("isSecureContext") is False

@@ -28,6 +28,7 @@ def trade(port: int, session: str, commands: str) -> list[str]:
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", CLUSTER, None, "--bots") as venue:
         base = venue.port_base

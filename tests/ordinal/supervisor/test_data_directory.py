@@ -69,7 +69,7 @@ def run_until_open(*arguments: str, cwd: Path) -> Iterator[list[str]]:
 @pytest.mark.long
 def test_venue_continues_from_any_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     home, elsewhere = tmp_path / "home", tmp_path / "elsewhere"
-    config = write_demo(home)
+    config = write_demo(home, layout="single")
     ports = ("--port-base", str(free_port_base(PORT_OFFSETS)))
     data = f"data             {home}/data/venue"
     with run_until_open("venue.toml", *ports, cwd=home) as banner:

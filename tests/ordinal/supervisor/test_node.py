@@ -21,8 +21,6 @@ from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
-pytestmark = pytest.mark.usefixtures("real_starts")
-
 
 @pytest.mark.long
 def test_a_venue_opens_prints_its_endpoints_and_stops_in_order(tmp_path: Path) -> None:
@@ -83,6 +81,7 @@ def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("real_starts")
 def test_killed_process_is_restarted(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         before = venue.pids()
@@ -112,6 +111,7 @@ def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_pat
 
 
 @pytest.mark.long
+@pytest.mark.soak
 def test_a_data_path_longer_than_a_socket_address_works(tmp_path: Path) -> None:
     committer = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "second-disk"\n'
     config = write_demo(tmp_path, append=committer)
@@ -198,6 +198,7 @@ def test_sockets_and_configs_are_owner_only(venue: RunningVenue) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("real_starts")
 def test_a_venue_trades_checkpoints_and_recovers_on_imitated_macos(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

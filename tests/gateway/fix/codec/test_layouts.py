@@ -12,7 +12,7 @@ from gateway.fix.codec.fields import Fields
 from gateway.fix.codec.layouts import Layouts
 from gateway.fix.session.settings import DEFAULT_LIMITS
 from tests.kit.wire import FIX44, ORDER, Venue, framed, from_client, soh, stamp
-from tests.soak import count_examples
+from tests.soak import scale_for_ci
 
 CANCEL = "41=A1|11=C1|55=ABC|54=1|60=20260105-09:00:00|"
 STATUS = "11=A1|55=ABC|54=1|"
@@ -140,7 +140,7 @@ def odd_frame(msg_type: str, body: str, number: int, odd: str) -> bytes:
 
 
 @pytest.mark.long
-@settings(max_examples=count_examples(600))
+@settings(max_examples=scale_for_ci(600))
 @given(messages, st.integers(0, 300))
 def test_learned_layout_does_not_change_outcome(
     program: list[tuple[tuple[str, str], int, str, object]], piece: int

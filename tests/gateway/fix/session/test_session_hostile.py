@@ -8,7 +8,7 @@ from exchange.runtime.times import Instant
 from gateway.fix.codec.fields import Fields
 from gateway.fix.session.events import Event, LoggedOn, ResendRequested
 from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
-from tests.soak import count_examples
+from tests.soak import scale_for_ci
 
 _TAGS = st.sampled_from(
     [
@@ -101,13 +101,13 @@ class _SlowPathVenue(Venue):
 
 
 @pytest.mark.long
-@settings(max_examples=count_examples(300))
+@settings(max_examples=scale_for_ci(300))
 @given(_STREAM, st.sampled_from([0, 1, 20]))
 def test_fast_and_slow_paths_agree_on_hostile_input(stream: list[bytes], wait: int) -> None:
     assert run(Venue(), stream, wait) == run(_SlowPathVenue(), stream, wait)
 
 
-@settings(max_examples=count_examples(150))
+@settings(max_examples=scale_for_ci(150))
 @given(_STREAM, st.integers(1, 60))
 def test_chunking_does_not_change_outcome(stream: list[bytes], piece: int) -> None:
     whole, pieces = Venue(), Venue(piece=piece)
@@ -116,7 +116,7 @@ def test_chunking_does_not_change_outcome(stream: list[bytes], piece: int) -> No
     assert len([event for event in events[0] if isinstance(event, ResendRequested)]) <= 17
 
 
-@settings(max_examples=count_examples(150))
+@settings(max_examples=scale_for_ci(150))
 @given(_STREAM)
 def test_session_accepts_logon_after_hostile_connection(stream: list[bytes]) -> None:
     venue = Venue()

@@ -82,6 +82,7 @@ async def test_new_version_takes_over_where_the_previous_one_stopped(tmp_path: P
         assert f"sym-1 tape: {equal} records match the replay of sym-1\n" in audit.stdout
 
 
+@pytest.mark.soak
 async def test_version_installed_at_run_time_publishes_nothing_until_activated(
     tmp_path: Path,
 ) -> None:

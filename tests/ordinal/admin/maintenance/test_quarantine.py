@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,7 +20,7 @@ from ordinal.errors import UsageError
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values
 from tests.kit.operations import run_admin
-from tests.kit.program import ORDINAL, checkout, ordinal
+from tests.kit.program import checkout, ordinal, start_ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
 
@@ -177,7 +176,7 @@ async def test_partitioner_quarantine_leaves_a_marker_in_the_user_stream(venue: 
     ("killed", "why"),
     [
         (True, r"the output of position \d+ is already published and cannot change"),
-        (False, r"a replica has already applied it and has a checkpoint at \d+"),
+        pytest.param(False, r"a replica has already applied it and has a checkpoint at \d+", marks=pytest.mark.soak),
     ],
     ids=["killed", "stopped"],
 )
@@ -225,10 +224,10 @@ def last_tick(venue: RunningVenue) -> int:
 @contextmanager
 def run_process(venue: RunningVenue, process: str) -> Iterator[None]:
     """Run a single process of a stopped venue."""
-    command = [ORDINAL, "process", str(venue.config), process, "--data", str(venue.data)]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as running:
-        try:
-            wait_until(lambda: f'"name": "{process}", "pid": {running.pid}' in venue.run("status", "--json").stdout)
-            yield
-        finally:
-            running.terminate()
+    running = start_ordinal("process", str(venue.config), process, "--data", str(venue.data))
+    try:
+        wait_until(lambda: f'"name": "{process}", "pid": {running.pid}' in venue.run("status", "--json").stdout)
+        yield
+    finally:
+        running.terminate()
+        running.wait()

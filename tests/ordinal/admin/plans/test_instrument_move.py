@@ -98,6 +98,7 @@ def write_config(directory: Path, alfa: str) -> Path:
         append="\n[limits]\nstall_timeout_ms = 120_000\n",
         clearing=True,
         market_data=True,
+        layout="single",
     )
 
 

@@ -121,7 +121,9 @@ async def start_proxy(port: int, is_hidden: Callable[[str], bool]) -> asyncio.Se
 
 
 async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Path, database: Database) -> None:
-    config = write_demo(scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_sessions = ["ACME-1"]'))
+    config = write_demo(
+        scratch, ('comp_id = "ACME-DC"', 'comp_id = "ACME-DC"\nscope_sessions = ["ACME-1"]'), layout="single"
+    )
     with running_venue(scratch / "data", config) as venue:
         proxy = await start_proxy(venue.drop_copy_port, re.compile(r"\|35=8\|.*\|150=F\|.*\|55=GAMA\|").search)
         async with proxy, recording(database, f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}", "ordinal"):
@@ -138,7 +140,7 @@ async def test_lost_fill_is_told_apart_from_events_outside_the_scope(scratch: Pa
 @pytest.mark.soak
 async def test_wiped_venue_needs_an_operator(scratch: Path, database: Database) -> None:
     for is_wiped in (False, True):
-        with running_venue(scratch / ("wiped" if is_wiped else "data"), write_demo(scratch)) as venue:
+        with running_venue(scratch / ("wiped" if is_wiped else "data"), write_demo(scratch, layout="single")) as venue:
             await trade(venue)
             now = time.time_ns()
             async with recording(database, f"127.0.0.1:{venue.drop_copy_port}", "ordinal"):

@@ -178,6 +178,7 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
     await member.log_off()
 
 
+@pytest.mark.soak
 async def test_feed_reconnects_if_heartbeats_stay_late(page: Page, traded: TradedVenue) -> None:
     """The venue's clock loses 8 s after the first heartbeat."""
     script = """async (stale_symbols) => {
@@ -324,6 +325,7 @@ async def test_every_view_fits_a_phone(page: Page, traded: TradedVenue) -> None:
         assert (view, too_wide) == (view, [])
 
 
+@pytest.mark.soak
 async def test_lists_are_searched_by_keyboard(page: Page, traded: TradedVenue) -> None:
     await page.goto(f"{traded.url}/#/market?symbol=BETA")
     await expect(page.locator(".instrument b")).to_have_text(["ALFA", "BETA", "DLTA", "GAMA"])
@@ -386,6 +388,7 @@ async def test_member_trades_and_operator_halts_and_busts(
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_typing_replaces_a_default_symbol_that_arrives_late(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator", "operator")
     held: asyncio.Queue[Route] = asyncio.Queue()
@@ -427,6 +430,7 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_refused_amendment_says_that_the_order_is_gone(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:
@@ -444,6 +448,7 @@ async def test_refused_amendment_says_that_the_order_is_gone(
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_connections_free(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:
@@ -481,6 +486,7 @@ async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_focus_stays_with_its_order_when_rows_move(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "BOLT", "market?symbol=DLTA")
     await page.get_by_label("Filter by symbol").fill("dlta")
@@ -538,6 +544,7 @@ async def find_center(target: Locator) -> tuple[float, float]:
 
 
 @pytest.mark.parametrize("device", ["mouse", "keyboard"])
+@pytest.mark.soak
 async def test_ticket_keeps_the_price_that_the_user_aims_at(page: Page, offers: Offers, device: str) -> None:
     await (offers.button.hover() if device == "mouse" else page.get_by_label("Quantity").focus())
     await offers.bolt.cancel(offers.best_id)
@@ -563,6 +570,7 @@ async def test_price_that_has_just_become_worse_is_not_sent(
     )
 
 
+@pytest.mark.soak
 async def test_price_of_another_side_cannot_be_sent_at_once(page: Page, offers: Offers) -> None:
     await offers.bolt.buy(offers.symbol, 10, 1)
     await expect_rows(page, ".bids .level", "1 10 10")
@@ -576,6 +584,7 @@ async def test_price_of_another_side_cannot_be_sent_at_once(page: Page, offers: 
     await expect(page.locator(".report")).to_contain_text(f"Filled: Sell 10 {offers.symbol} at 1.")
 
 
+@pytest.mark.soak
 async def test_market_order_can_be_fill_or_kill(page: Page, offers: Offers) -> None:
     await page.get_by_label("Time in force").select_option(label="FOK")
     await page.get_by_label("Type").select_option(label="Market")
@@ -597,6 +606,7 @@ async def test_ticket_sends_more_terms(page: Page, traded: TradedVenue, offers: 
         assert await acme.cancel_all(offers.symbol) == 1
 
 
+@pytest.mark.soak
 async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: TradedVenue, offers: Offers) -> None:
     async def set_phase(phase: str) -> None:
         body, headers = {"phase": phase, "symbols": [offers.symbol]}, {"Authorization": "Bearer demo"}
@@ -632,6 +642,7 @@ async def test_market_shows_the_band_and_the_end_of_an_auction(page: Page, trade
         await acme.cancel_all("BAND")
 
 
+@pytest.mark.soak
 async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Offers) -> None:
     await offers.bolt.buy(offers.symbol, 10, 700)
     await expect_rows(page, ".bids .level", "700 10 10")
@@ -642,6 +653,7 @@ async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Of
     await expect(offers.button).to_have_text(f"Sell 10 {offers.symbol} at market, down to 700")
 
 
+@pytest.mark.soak
 async def test_chart_has_room_for_a_long_price(page: Page, traded: TradedVenue, offers: Offers) -> None:
     await page.evaluate(_WATCH_CANVAS_TEXT)
     await offers.bolt.cancel_all(offers.symbol)
@@ -651,6 +663,7 @@ async def test_chart_has_room_for_a_long_price(page: Page, traded: TradedVenue, 
     await expect(page.locator("body")).to_have_attribute("data-last-price", "fits")
 
 
+@pytest.mark.soak
 async def test_ladder_gives_the_price_that_was_under_the_pointer(page: Page, offers: Offers) -> None:
     await page.get_by_label("Price", exact=True).fill("5")
     await page.get_by_role("button", name="Use ask price 740").hover()
@@ -690,6 +703,7 @@ async def test_one_click_is_off_by_default_and_then_takes_a_price_without_restin
     await expect(page.get_by_label("One-click trading")).not_to_be_checked()
 
 
+@pytest.mark.soak
 async def test_one_click_takes_the_price_that_could_be_read(page: Page, offers: Offers) -> None:
     await turn_on_one_click(page)
     place = await find_center(page.get_by_role("button", name="Buy 10 now at 740"))
@@ -705,6 +719,7 @@ async def test_one_click_takes_the_price_that_could_be_read(page: Page, offers: 
     assert await offers.bolt.list_fills(offers.symbol) == []
 
 
+@pytest.mark.soak
 async def test_one_click_trades_although_a_requote_has_emptied_the_row(page: Page, offers: Offers) -> None:
     old = await offers.bolt.buy(offers.symbol, 10, 700)
     await turn_on_one_click(page)
@@ -761,6 +776,7 @@ async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_stat
     await expect(page.locator(".statement")).to_contain_text("No entries")
 
 
+@pytest.mark.soak
 async def test_only_the_members_of_a_demo_keep_the_operators_tabs(page: Page, traded: TradedVenue) -> None:
     tabs = page.locator(".top nav a:visible").filter(has_not_text=re.compile("Leaderboard|News"))
     every_tab = ["Market", "Operator", "Pipeline", "Sessions", "Trace", "Ledger", "History"]
@@ -783,6 +799,7 @@ async def test_only_the_members_of_a_demo_keep_the_operators_tabs(page: Page, tr
     traded.venue.output("admin", "token", "revoke", "own")
 
 
+@pytest.mark.soak
 async def test_statement_that_failed_can_be_tried_again(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:
@@ -797,6 +814,7 @@ async def test_statement_that_failed_can_be_tried_again(
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_cancel_button_that_has_just_moved_does_nothing(page: Page, traded: TradedVenue, offers: Offers) -> None:
     rows = page.locator(".blotter tbody tr")
     await page.get_by_label("Filter by symbol").fill(offers.symbol)
@@ -940,6 +958,7 @@ async def test_contract_is_listed_sold_short_and_settled(
     await phone.close()
 
 
+@pytest.mark.soak
 async def test_new_contract_shows_the_venue_s_defaults_and_can_override_them(page: Page, traded: TradedVenue) -> None:
     apply = partial(page.request.post, f"{traded.url}/api/v1/admin/apply", headers={"Authorization": "Bearer demo"})
     defaults = {"price_protection": "10%", "fee_basis": "symmetric", "min_settlement_delay_s": 600}
@@ -1002,10 +1021,10 @@ async def test_market_shows_stale_data_and_reconnects(
     await page.goto(f"{traded.url}/#/market?symbol=BETA")
     feed, banner = page.locator(".feed"), page.locator("#offline")
     await expect(feed).to_contain_text("Live")
-    with traded.venue.paused("marketdata-a", "marketdata-b"):
+    with traded.venue.paused(*traded.venue.find_all("marketdata:sym-1:a", "marketdata:sym-1:b")):
         await expect(feed).to_contain_text("Stale")
     await expect(feed).to_contain_text("Live")
-    monitor = traded.venue.pids()["monitor"]
+    monitor = traded.venue.pids()[traded.venue.find("monitor")]
     traded.venue.process.send_signal(signal.SIGSTOP)  # delays the restart
     try:
         os.kill(monitor, signal.SIGKILL)
@@ -1049,6 +1068,7 @@ async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, f
     failed_requests.clear()
 
 
+@pytest.mark.soak
 async def test_older_settled_contracts_are_listed_only_on_request(page: Page, tmp_path: Path) -> None:
     def list_contracts(address: str) -> list[str]:
         return sorted(set(re.findall(r"RAIN\d+", str(call(address, "acme")[1]))))

@@ -25,7 +25,9 @@ class TradedVenue(NamedTuple):
 @contextmanager
 def traded_venue(directory: Path) -> Iterator[TradedVenue]:
     """Leave BETA with bids of 60 at 9.90 and 1,500 at 9.80, an ask of 70 at 10.10, and one trade of 40 at 9.90."""
-    with running_venue(directory / "data", write_demo(directory, market_data=True, clearing=True)) as venue:
+    with running_venue(
+        directory / "data", write_demo(directory, market_data=True, clearing=True, layout="standard")
+    ) as venue:
         order_ids = asyncio.run(trade(venue))
         venue.wait_until_healthy()
         yield TradedVenue(venue, f"http://127.0.0.1:{venue.http_port}", order_ids[0], order_ids[-1])
