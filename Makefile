@@ -34,7 +34,7 @@ CONDA = $(shell command -v micromamba || command -v mamba || command -v conda)
 CONDA_CREATE = $(CONDA) create --yes --quiet --override-channels --channel conda-forge
 # Followed by the number of workers. tests/conftest.py groups the tests.
 PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
-SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis" --time-limit 14400
+SOAK := FULL_SIZE=1 $(BIN)/pytest -m "soak or hypothesis" --time-limit 14400
 # Without bytecode files, each worker and each process that a test starts would compile the tests again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -60,42 +60,50 @@ run-cluster: CONFIG = config/cluster.toml
 run-cluster: $(INSTALLED_CLUSTER) bytecode
 	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)$(if $(PORT_BASE), --port-base $(PORT_BASE))
 
+# Finds the names that macOS lacks (decision 86). It reads only the modules that import the system's, and not their
+# other imports, which takes a tenth of the time. The disabled errors come from those missing types.
+SYSTEM_IMPORT := ^ *(import|from) (errno|fcntl|mmap|os|resource|select|selectors|signal|socket|termios|time)( |$$)
+MYPY_FOR_MACOS := $(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin --config-file= --no-site-packages \
+	--ignore-missing-imports --follow-imports skip $(addprefix --disable-error-code ,arg-type call-arg misc union-attr valid-type)
+
 check: $(INSTALLED_CHECK) $(INSTALLED_TEST)
+	@$(MAKE) --no-print-directory --jobs 2 mypy linters
+
+.PHONY: mypy linters
+mypy:
+	$(BIN)/mypy --platform linux
+
+linters:
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-cache --no-logo
 	$(DENO) lint --quiet
 	$(DENO) check --quiet ordinal
 	$(DENO) check --quiet tests
-	@$(MAKE) --no-print-directory --jobs 2 mypy-linux mypy-darwin
-	$(BIN)/pytest --quiet $(PARALLEL) 2 tests/tidy
-
-# The run for darwin finds the names that macOS lacks (decision 86).
-.PHONY: mypy-linux mypy-darwin
-mypy-linux mypy-darwin: mypy-%:
-	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
+	@$(MYPY_FOR_MACOS) $$(grep -rlE '$(SYSTEM_IMPORT)' --include '*.py' exchange gateway ordinal)
+	$(BIN)/pytest --quiet tests/tidy
 
 # The tests in memory, and each path of the README and the tour. It installs nothing outside this directory.
-# Four workers keep two cores busy, because many tests wait for a timer or a disk.
+# Three workers keep two cores busy, although many tests wait for a timer or a disk. TESTS selects a part.
 SHORT := $(BIN)/pytest -m "not long and not soak" --ignore tests/tidy --time-limit 300
-test: install-test $(VENV)/.collected
-	$(SHORT) $(PARALLEL) 4 --override-ini tmp_path_retention_policy=failed
+test: install-test
+	$(call compile_tests,$(SHORT) $(TESTS))
+	$(SHORT) $(PARALLEL) 3 --override-ini tmp_path_retention_policy=failed $(TESTS)
 
 .PHONY: install-test
 install-test: $(INSTALLED_TEST) bytecode
 
 # In a new checkout, every worker would compile all tests and their packages. This does it once, in two halves.
 # The run itself reports any error.
-$(VENV)/.collected: $(INSTALLED_TEST)
-	@$(SHORT) --collect-only tests/ordinal >/dev/null & $(SHORT) --collect-only --ignore tests/ordinal >/dev/null; wait
-	@touch $@
+define compile_tests
+@test -e $(VENV)/.compiled-$@ || { $(1) --collect-only --ignore tests/ordinal >/dev/null \
+	& $(1) --collect-only --ignore-glob 'tests/[!o]*' >/dev/null; wait; touch $(VENV)/.compiled-$@; }
+endef
 
 # Each run lists its slowest tests, so that a log shows where the time goes.
 LONG := $(BIN)/pytest -m "long and not soak" --durations 40
-# These run last, one at a time. A cluster that recovers from a fault, or a venue whose 130 or 150 members all act at
-# once, needs both cores to keep the product's timeouts.
-ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py tests/processes/test_class_of_consoles.py \
-	tests/processes/test_overload_benchmark.py
+# These run last, one at a time. A cluster that recovers from a fault needs both cores to keep the product's timeouts.
+ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py
 # These only compute. They have no deadline on the real clock, so they can use the CPU time that the others leave.
 COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outputs.py \
 	tests/ordinal/web/public_api/test_ranges.py \
@@ -104,26 +112,31 @@ COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outp
 	$(addprefix tests/gateway/,fix drop_copy/test_encoder.py drop_copy/test_feed_state.py \
 		market_data/test_subscriber.py messages/test_execution_report.py order_entry/test_order_laws.py)
 test-long: $(INSTALLED_LONG) system-packages chromium network-tools $(JSPUREFIX) bytecode
+	$(call compile_tests,$(LONG))
 	@$(MAKE) --no-print-directory --jobs 2 long-tests long-computations
 	$(LONG) $(ALONE)
 
 .PHONY: long-tests long-computations
-# Most of these wait for processes, timers or disks, so three workers would leave the cores partly idle.
+# A venue uses CPU time even while its test waits for a core, so more workers would make the run slower.
 long-tests:
-	$(LONG) $(PARALLEL) 4 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
+	$(LONG) $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) $(COMPUTING))
 
 long-computations:
-	nice -n 19 $(LONG) --time-limit 4800 $(COMPUTING)
+	nice -n 19 $(LONG) $(PARALLEL) 2 --time-limit 4800 $(COMPUTING)
 
-# `make test` with a stranger's settings, and some long tests, on the newest supported Python.
+# The short tests that depend on the version of Python or on the user's settings: stored bytes, the standard library's
+# files, tasks, sockets and time zones, and what commands print.
+SENSITIVE := tests/golden tests/tutorials $(addprefix tests/exchange/,runtime records hosting telemetry) \
+	tests/gateway/transport $(addprefix tests/ordinal/,cli client config http supervisor history/reporting)
+
+# Those with a stranger's settings, and some long tests, on the newest supported Python. TESTS=tests runs all short ones.
 # The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset
 test-newest: PATH := $(PATH):$(CURDIR)/build/$(NEWEST)/bin
 test-newest:
 	@$(NEWEST) -c 'import ensurepip' 2>/dev/null || test -z '$(CONDA)' \
 		|| $(CONDA_CREATE) --prefix '$(CURDIR)/build/$(NEWEST)' $(NEWEST:python%=python=%)
-	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(NEWEST) -m tests.stranger \
-		&& $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
+	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(NEWEST) -m tests.stranger $(or $(TESTS),$(SENSITIVE)); \
 		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
 
 # What depends most on the version of Python: sockets, tasks, subprocesses, forks and the freeing of memory.
@@ -143,13 +156,13 @@ test-containers: $(INSTALLED_TEST) network-tools container-tools
 	$(BIN)/pytest -m soak tests/containers
 
 # Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
-# the endurance test, which runs beside the rest. It begins with test-oldest.
+# the endurance test, which runs beside the rest. It begins with test-oldest, and all short tests on the newest Python.
 # TESTS selects a part: make soak TESTS='tests/simulation -k single'
 soak: $(INSTALLED_LONG) system-packages chromium network-tools container-tools $(JSPUREFIX) bytecode
 ifdef TESTS
 	$(SOAK) $(PARALLEL) 2 $(TESTS)
 else
-	$(MAKE) test-oldest; status=$$?; $(MAKE) --jobs 2 --keep-going endurance soak-rest && exit $$status
+	$(MAKE) --keep-going test-oldest test-newest TESTS=tests; status=$$?; $(MAKE) --jobs 2 --keep-going endurance soak-rest && exit $$status
 endif
 
 soak-rest:
@@ -358,7 +371,7 @@ postgresql:
 # The console's tests drive a headless browser.
 .PHONY: chromium
 chromium:
-	$(call system_package,command -v chromium,chromium)
+	$(call system_package,command -v chromium-headless-shell,chromium-headless-shell)
 
 # The cluster tests connect and partition their nodes.
 .PHONY: network-tools

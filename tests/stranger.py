@@ -1,4 +1,4 @@
-"""Runs `make test` as on a stranger's machine: `python3.15 -m tests.stranger`.
+"""Runs `make test` as on a stranger's machine: `python3.15 -m tests.stranger [DIRECTORY...]`.
 
 A test that depends on its author's settings passes for the author and in CI, and fails for the next user. This program
 therefore copies the checkout to a temporary directory, and tests it there with the settings that have broken tests, or
@@ -7,7 +7,7 @@ could. The caller installs the packages, because only its settings reach the reg
 
 The README starts the demo before the tests, so this program also occupies the default ports.
 
-It needs only the standard library. `PYTEST_ADDOPTS='-k help'` selects tests.
+Before that, the caller runs `make test-subset` in the same installation. This program needs only the standard library.
 """
 
 import os
@@ -102,18 +102,20 @@ def occupy_default_ports() -> Iterator[None]:
 
 
 def main() -> int:
-    """Return the exit code of `make test`."""
+    """Return the exit code of make."""
     with tempfile.TemporaryDirectory(prefix="ordinal-stranger-", dir="/tmp") as name:
         directory = Path(name)
         checkout = directory / "Zoë's projects" / "ordinal (1)"
         copy_checkout(checkout)
         python = copy_python(directory / "python")
-        subprocess.run(["make", "install-test", f"PYTHON={python}", "VENV=.venv"], cwd=checkout, check=True)
+        if exit_code := subprocess.call(["make", "test-subset", f"PYTHON={python}", "VENV=.venv"], cwd=checkout):
+            return exit_code
         variables = _VARIABLES | {"TMPDIR": str(create_tmpdir(directory))}
         if os.getuid() == 0:
             subprocess.run(["chown", "-R", "nobody", directory], check=True)
         with occupy_default_ports():
-            return subprocess.call(["make", "test"], cwd=checkout, env=variables, preexec_fn=become_stranger)
+            command = ["make", "test", f"TESTS={' '.join(sys.argv[1:])}"]
+            return subprocess.call(command, cwd=checkout, env=variables, preexec_fn=become_stranger)
 
 
 if __name__ == "__main__":
