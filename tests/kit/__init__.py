@@ -35,9 +35,9 @@ go through `operations`. An in-process venue has its own methods for both, chief
 does `reports`.
 
 `dictionaries` validates FIX messages, `disks` injects storage faults, `drive` shows what a power failure would leave,
-`fake_clock` shifts a venue's clock, `program` runs commands and venues with `command_server` and `forked_venue`,
-`servers` keeps those out of `make test`, and `waiting` polls. Benchmarks import `running_venue`, `load` and `postgres`,
-so these must not import pytest.
+`fake_clock` shifts a venue's clock, `program` runs commands and venues as forks (`command_client`,
+`command_server` and `forked_venue`), `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks import
+`running_venue`, `load` and `postgres`, so these must not import pytest.
 
 `environment` hides the settings of the user's shell, and `time_limit` fails a test that hangs.
 

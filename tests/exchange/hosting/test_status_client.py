@@ -3,6 +3,7 @@
 import asyncio
 import os
 import subprocess
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack
 from datetime import date
@@ -171,7 +172,7 @@ async def test_operator_calls_the_ledger_over_nats(
             await ledger.get_statement(date(2026, 1, 1))
 
     config = plan_processes(venue, tmp_path)["ledger-1"]
-    async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
+    async with funded_venue(tmp_path, time.time_ns()) as funded, open_relay(config.jetstream, "ledger-1") as relay:
         ApiServer(funded.service, config.path, LedgerApiLimits(), WrongTokens(30)).listen_relay(relay, "ledger-1")
         with capture_logs() as lines:
             await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
@@ -208,7 +209,7 @@ async def test_reply_to_a_request_of_an_earlier_connection_is_not_fatal(venue: V
 async def test_replica_on_a_silent_node_is_not_taken_for_stopped(venue: Venue, client: StatusClient) -> None:
     reason = "^clearing-a is on node n2, which does not respond, so it may still be running; start or replace that node"
     with pytest.raises(UnreachableError, match=reason):
-        await _replica_start_times(venue, client, [ReplicaPair("clearer", "sym-1")])
+        await _replica_start_times(venue, client, [ReplicaPair("clearer", "sym-1")], lost_nodes=())
     with pytest.raises(UnreachableError, match=reason):
         await _check_replicas_paused(venue, client, QuarantineTarget("clearer", "sym-1", 7))
 

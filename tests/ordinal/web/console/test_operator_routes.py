@@ -183,7 +183,7 @@ async def test_other_sites_cannot_use_the_port(traded: TradedVenue) -> None:
 async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenue) -> None:
     async with aiohttp.request("GET", f"{traded.url}/metrics", headers={"Authorization": "Bearer guess", "Host": "x"}):
         pass
-    series = 'ordinal_http_wrong_tokens_total{process="monitor"} 1.0'
+    series = 'ordinal_http_wrong_tokens_total{process="services"} 1.0'
     wait_until(lambda: traded.venue.http("/metrics")[1], lambda text: series in text)
     events = traded.venue.wait_for_events("wrong token")
     assert [(it["peer"], it["path"]) for it in events] == [("127.0.0.1", "/metrics")]
