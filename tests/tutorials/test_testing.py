@@ -55,6 +55,7 @@ def install_project(guide: Guide, terminal: Terminal) -> None:
     terminal.environment["PATH"] = f"{environment}/bin:{terminal.environment['PATH']}"
 
 
+@pytest.mark.usefixtures("real_starts")  # the sandbox of the pytest fixture must be its own child
 async def test_quickfix_client_is_answered_by_hand_by_rules_and_in_pytest(tmp_path: Path) -> None:
     guide, terminal = Guide("docs/testing/tutorial.md"), Terminal(tmp_path)
     terminal.save("oms.py", *guide.take(SEND, "python"))
