@@ -102,8 +102,10 @@ endef
 
 # Each run lists its slowest tests, so that a log shows where the time goes.
 LONG := $(BIN)/pytest -m "long and not soak" --durations 40
-# These run last, one at a time. A cluster that recovers from a fault needs both cores to keep the product's timeouts.
-ALONE := tests/cluster/test_node_faults.py tests/cluster/test_stores.py
+# These run last, one at a time. A cluster of three nodes needs both cores of a slow host to keep the product's timeouts.
+# It is busy even while it waits, so beside other tests it would cost more CPU time too.
+ALONE := tests/cluster tests/tutorials/test_move.py tests/golden/releases/test_outdated_rules.py \
+	tests/golden/releases/test_venue_samples.py
 # These only compute. They have no deadline on the real clock, so they can use the CPU time that the others leave.
 COMPUTING := tests/simulation tests/laws tests/golden/releases/test_decoder_outputs.py \
 	tests/ordinal/web/public_api/test_ranges.py \
