@@ -93,7 +93,7 @@ def test_terminal_replaces_queries_and_cancels_an_order_by_number(venue: Running
 
 @pytest.mark.long
 def test_book_and_trace_are_the_same_after_the_venue_stops(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", SINGLE) as venue:
+    with running_venue(tmp_path / "data") as venue:
         address, data = f"127.0.0.1:{venue.order_entry_port}", str(venue.data)
         typed = "buy GAMA 7 @ 10.40\nsell GAMA 5 @ 10.55\nsell GAMA 20 @ 10.60\norders\n"
         done = ordinal("client", address, "--session", "ACME-1", "--password", "demo", stdin=typed)
