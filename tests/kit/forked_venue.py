@@ -94,10 +94,14 @@ def _count_spares() -> int:
 
 
 def _start_children_in(spares: list[Spare]) -> None:
+    started: list[list[str]] = []
+
     def start(command: list[str], **options: Any) -> Spare | subprocess.Popen[bytes]:
         modules = [word for word in command if word in _ENTRY_MODULES]
-        if not modules or not spares or command[0] != sys.executable:
+        may_have_changed = command in started and "PYTHONPATH" in os.environ  # a test can edit its own checkout
+        if not modules or not spares or may_have_changed:
             return subprocess.Popen(command, **options)
+        started.append(command)
         spare = spares.pop()
         os.setpgid(spare.pid, spare.pid)
         with spare.requests:
