@@ -128,7 +128,7 @@ long-computations:
 
 # The short tests that depend on the version of Python or on the user's settings: stored bytes, the standard library's
 # files, tasks, sockets and time zones, and what commands print.
-SENSITIVE := tests/golden tests/tutorials $(addprefix tests/exchange/,runtime records hosting telemetry) \
+SENSITIVE := tests/golden tests/tutorials $(addprefix tests/exchange/,runtime records hosting) \
 	tests/gateway/transport $(addprefix tests/ordinal/,cli client config http supervisor history/reporting)
 
 # Those with a stranger's settings, and some long tests, on the newest supported Python. TESTS=tests runs all short ones.
