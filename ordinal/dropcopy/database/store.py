@@ -98,7 +98,8 @@ class Database:
         self._sqlite_writer = threading.Lock()
 
     def close(self) -> None:
-        """Close the pooled connections."""
+        """Close the pooled connections, and each one that a thread still uses as soon as it comes back."""
+        event.listen(self.engine, "checkin", lambda _, entry: entry.close())
         self.engine.dispose()
 
     def create(self, identity: str) -> None:

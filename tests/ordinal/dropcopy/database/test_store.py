@@ -97,6 +97,16 @@ def test_a_read_only_database_is_unavailable(database):
         connection.execute(text("DELETE FROM roles"))
 
 
+@pytest.mark.long
+def test_connection_that_is_in_use_at_the_close_is_closed_afterwards(postgres):
+    database = Database(postgres.create_schema())
+    with database.read() as connection:
+        in_use = connection.connection.dbapi_connection
+        database.close()
+        assert connection.scalar(text("SELECT 1")) == 1
+    assert in_use.closed
+
+
 def test_errors_hide_the_password():
     with pytest.raises(DatabaseUnavailableError) as raised:
         Database("postgresql://ann:secret@127.0.0.1:1/books?password=secret").verify(IDENTITY)
