@@ -21,7 +21,7 @@ from ordinal.client.runtime import limit_time, reason_of, start_awaited
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all
 
-USER_AGENT = "ordinal-client/2.0"
+USER_AGENT = "ordinal-client/2.1"
 """Names the release, so that a later venue can leave out what this client cannot read."""
 REPEAT_AFTER_S = 3
 """Time without a response after which a request is repeated on a new connection, if that is safe (decision 264)."""

@@ -289,6 +289,7 @@ class Rules(RuleHistory, IntEnum):
     RELEASE_1_4 = 5
     RELEASE_1_5 = 6
     RELEASE_2_0 = 7
+    RELEASE_2_1 = 8
 
     @property
     def release(self) -> str:

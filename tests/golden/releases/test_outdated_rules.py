@@ -93,7 +93,7 @@ def test_cluster_waits_for_every_node_that_is_not_declared_lost(tmp_path: Path) 
     sample = unpack("1.5.0-cluster", tmp_path)
     cluster = choose_place(sample / "venue.toml", sample / "data")
     n1, n2, n3 = (cluster._replace(data=cluster.data / name) for name in ("n1", "n2", "n3"))
-    waiting = "has the rules of release 1.5, and opens with those of 2.0 once you start or reconnect node n3; "
+    waiting = "has the rules of release 1.5, and opens with those of 2.1 once you start or reconnect node n3; "
     with cluster.running_servers(), ExitStack() as nodes:
         first = nodes.enter_context(started(n1, "run", "--node", "n1", "--safe-mode"))
         second = nodes.enter_context(started(n2, "run", "--node", "n2"))

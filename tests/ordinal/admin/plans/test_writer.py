@@ -225,7 +225,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer, is_start=True)
         old_status = partial(HostStatus, ready=True, services={}, known_rules=6)
-        waiting = "the rules of release 1.0 still apply; those of 2.0 follow once you "
+        waiting = "the rules of release 1.0 still apply; those of 2.1 follow once you "
 
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
             await activate(peer, matcher_version="11")
@@ -240,7 +240,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=7))):
                 assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
-    why = "rules of release 2.0"
+    why = "rules of release 2.1"
     assert published == [LimitSet("rules", 7, why=why), ParticipantSet(dune, why=why)]
 
 
@@ -276,7 +276,7 @@ async def test_upgrade_of_an_outdated_venue_is_completed_after_a_crash_at_any_re
             await start()
         await start()
         published = (await read_reference_data(tmp_path))[before:]
-    why = "rules of release 2.0"
+    why = "rules of release 2.1"
     assert published == [
         SafeModeSet(active=True, who="user:ana"),
         LimitSet("rules", 7, why=why),
