@@ -67,6 +67,16 @@ class RemoveSession(Command, frozen=True, kw_only=True):
     confirm: bool = False
 
 
+AlsoRevoke = Literal["none", "staff", "all"]
+"""Which descendants of a token go with it: none, those without a participant, or member tokens too."""
+
+
+class RevokeToken(Command, frozen=True, kw_only=True):
+    """The revocation of a token. It needs `also_revoke` if staff tokens descend from it."""
+
+    also_revoke: AlsoRevoke | None = None
+
+
 class SetPhase(Command, frozen=True, kw_only=True):
     """The phase for `symbols`, or for all that are not halted. An auction ends after `duration_s`, unless that is 0."""
 

@@ -30,6 +30,7 @@ from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,
     Activate,
+    AlsoRevoke,
     CloseOutOrder,
     CorrectTrade,
     InstrumentList,
@@ -670,10 +671,16 @@ async def add_member_tokens(admin: AdminClient, participants: _Members = None, w
 
 @api_command(_token, "revoke", 'desk --why "laptop lost"')
 async def revoke_token(
-    admin: AdminClient, name: Annotated[str, typer.Argument(metavar="NAME", help="Such as desk.")], why: Why = ""
+    admin: AdminClient,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Such as desk.")],
+    why: Why = "",
+    also_revoke: Annotated[
+        AlsoRevoke | None,
+        typer.Option(metavar="WHICH", help="Which tokens that it has created or changed go too: staff, all or none."),
+    ] = None,
 ) -> Result:
-    """Revoke a token, and name the tokens that it has created or changed, which stay valid."""
-    return await admin.revoke_token(name, why)
+    """Revoke a token at once. If staff tokens descend from it, list them and fail, unless --also-revoke is given."""
+    return await admin.revoke_token(name, why, also_revoke)
 
 
 @api_command(_token, "list", "--json")

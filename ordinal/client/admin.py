@@ -35,6 +35,7 @@ from ordinal.api.admin_messages import (
     Activate,
     AddMemberTokens,
     AdminCall,
+    AlsoRevoke,
     Apply,
     ClearedTrades,
     CloseOutOrder,
@@ -62,6 +63,7 @@ from ordinal.api.admin_messages import (
     RecordPage,
     RemoveSession,
     Result,
+    RevokeToken,
     Sessions,
     SessionSettings,
     SetLeaderboard,
@@ -191,9 +193,13 @@ class AdminClient:
         call = AdminCall("POST", f"{PREFIX}/member-tokens", {}, body, self._key)
         return msgspec.json.decode(await self.send(call), type=MemberTokens)
 
-    async def revoke_token(self, name: str, why: str = "") -> Result:
-        """Revoke a token by its name. It stops working at once, also on open connections."""
-        return await self._post("/tokens/{name}/revoke", Command(why=why), name=name)
+    async def revoke_token(self, name: str, why: str = "", also_revoke: AlsoRevoke | None = None) -> Result:
+        """Revoke a token by its name. It stops working at once, also on open connections.
+
+        If it has created or changed staff tokens, `also_revoke` must say which go too: "staff", "all" or "none".
+        Otherwise the token is revoked, and ApiError with the code `confirmation_required` lists the others.
+        """
+        return await self._post("/tokens/{name}/revoke", RevokeToken(why=why, also_revoke=also_revoke), name=name)
 
     async def apply(self, entities: Apply) -> Result:
         """Add and change many entities: all of them or none."""

@@ -69,7 +69,7 @@ async def test_steps_for_a_stolen_token(venue: RunningVenue, terminal: Terminal)
     await send(stolen, "POST", ledger, {"operation": transfer | {"amount": "999999999999"}})
 
     printed, *_ = GUIDE.take("If a token is stolen", "text")
-    assert terminal.run(REVOKE) == f"{printed}metrics: treasury, created by token:backup\n"
+    assert terminal.run(REVOKE) == printed
     assert (await send(stolen, "GET", f"{api}/orders"))["code"] == "unauthorized"
     venue.wait_for_events("revoked token used")
 
@@ -96,8 +96,8 @@ async def test_steps_for_a_stolen_token(venue: RunningVenue, terminal: Terminal)
     news = "ordinal admin news Reversed --key theft"  # a colleague's repeat is not published again
     assert terminal.run(news) == terminal.run(f"SUDO_USER=bo {news}")
     venue.wait_for_events("change made", who=f"{USER} (sudo ana)", path="/api/v1/admin/tokens/ops/revoke")
-    (survivor,) = (line for line in terminal.run(LIST_TOKENS).splitlines() if line.startswith('name="backup"'))
-    assert 'created_by="token:ops" created_at="20' in survivor
+    assert (await send(backup, "GET", f"{api}/orders"))["code"] == "unauthorized"
+    assert 'created_by="token:' not in terminal.run(LIST_TOKENS)
     assert [it for it in (stolen, backup, "the-thiefs-password") if it in venue.log.read_text()] == []
 
 

@@ -70,6 +70,7 @@ from ordinal.admin.entities.updates import UpdateReader
 from ordinal.admin.operator_peer import Authority, OperatorPeer
 from ordinal.admin.plans.plan import Plan, Wanted, list_absent
 from ordinal.admin.plans.result_rules import describe_payment
+from ordinal.admin.plans.revocation import Revocation, choose_revoked, describe_tokens
 from ordinal.admin.plans.token_references import shares_by_default, warn_of_own_references
 from ordinal.admin.plans.wording import describe_effect, list_reworded
 from ordinal.admin.plans.writer import WILL_COMPLETE
@@ -83,6 +84,7 @@ from ordinal.api.admin_messages import (
     MemberTokens,
     RemoveSession,
     Result,
+    RevokeToken,
     SetLeaderboard,
     SetPassword,
     TokenResult,
@@ -646,53 +648,58 @@ async def add_member_tokens(context: Context, parameters: Request, body: AddMemb
     return MemberTokens(f"tokens added: {len(secrets)}{warning}", [*map(str, plan.changes)], secrets)
 
 
-async def revoke_token(context: Context, parameters: ByName, body: Command) -> Result:
+async def revoke_token(context: Context, parameters: ByName, body: RevokeToken) -> Result:
     """Revoke a token. Every API rejects its next request, and a member token's WebSockets close.
 
+    If it has created or changed staff tokens, directly or through others, `also_revoke` must say whether they go too.
+    Otherwise the error `confirmation_required` lists them. The token itself is revoked all the same, and the request
+    can be repeated with `also_revoke`.
+
     Its orders stay, unless cancel on disconnect applies. The role onboarding may revoke only member tokens.
-    The message names the tokens that this one has created or changed, which stay valid.
     """
+    name, log = parameters.name, context.writer.log
     # Skip the `changing` queue, so that the revocation overtakes the token's own waiting requests.
     async with context.connect(COMMAND) as peer:
         state = await claim_log(context, peer)
         if context.is_onboarding:
-            onboarding.check_revocation(state, parameters.name)
-        if parameters.name not in state.tokens:
-            problem = f"no token {parameters.name}; allowed: {list_names(state.tokens)}"
-            # Warn of the descendants anyway. A thief may have revoked the stolen token, to hide the tokens created with
-            # it.
-            raise UnknownNameError([problem, *_warn_of_descendants(context, parameters.name)])
-        plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
+            onboarding.check_revocation(state, name)
+            context.require_administrator(None if body.also_revoke is None else "also_revoke")
+            revocation, notes = Revocation((name,)), []
+        else:
+            revocation = choose_revoked(state, log.token_authors, (name,), body.also_revoke)
+            notes = _describe_descendants(context, name, revocation)
+        # A revoked token still answers for its descendants. A thief may have revoked it in order to hide them.
+        is_choice = name in state.token_owners and (revocation.needs_choice or body.also_revoke is not None)
+        if name not in state.tokens and not is_choice:
+            raise UnknownNameError([f"no token {name}; allowed: {list_names(state.tokens)}", *notes])
+        outcome = f"token {name} {'revoked' if name in state.tokens else 'was revoked already'}"
+        if others := [it for it in revocation.revoked if it != name]:
+            outcome += f", and with it {', '.join(others)}"
+        plan = await context.writer.plan(Wanted(revoked_tokens=revocation.revoked), context.who, body.why)
         await context.writer.commit(peer, plan.records)
-        warning = await wait_for_tokens(peer, context.writer.log.end, is_revocation=True)
+        warning = await wait_for_tokens(peer, log.end, is_revocation=True)
     warning += await _publish_token_sessions(context, plan)
-    lines = [f"token {parameters.name} revoked{warning}", *_warn_of_results(state, parameters.name)]
-    lines += _warn_of_descendants(context, parameters.name)
-    return Result("\n".join(lines), [*map(str, plan.changes)])
+    message = "\n".join([f"{outcome}{warning}", *_warn_of_results(state, (name, *others)), *notes])
+    if revocation.needs_choice:
+        remedy = "repeat the command with `also_revoke` (--also-revoke): staff, all (member tokens too) or none"
+        raise ApiError("confirmation_required", f"{message}\nsay whether they go too; {remedy}")
+    return Result(message, [*map(str, plan.changes)])
 
 
-def _warn_of_descendants(context: Context, token: str) -> list[str]:
-    """Return the lines that warn of the tokens created or changed by `token`. If it was stolen, a thief has them."""
-    if context.is_onboarding:
-        return []
+def _describe_descendants(context: Context, token: str, revocation: Revocation) -> list[str]:
+    """Return the lines about the descendants of `token` that a revocation does not take."""
     log, lines = context.writer.log, []
-    if names := log.token_authors.list_descendants(token):
-        lines.append(
-            f"WARNING: these tokens stay valid, and {token} has created or changed them, directly or through others:"
-        )
-    for name in sorted(names, key=lambda each: log.state.tokens[each].token.participant is not None):  # staff first
-        history = log.token_authors.valid[name]
-        line = f"{name}: {log.state.tokens[name].token.role}, created by {history.creation.who}"
-        lines.append(line if history.change is None else f"{line}, last changed by {history.change.who}")
     if revoked := log.token_authors.list_revoked_descendants(token):
-        lines.append(f"WARNING: {token} is also behind these tokens, which are revoked already: {', '.join(revoked)}")
-    return lines
+        lines.append(f"{token} is also behind these tokens, which were revoked earlier: {', '.join(revoked)}")
+    if revocation.kept:
+        lines.append(f"{token} has created or changed these tokens, directly or through others, and they are valid:")
+    return lines + describe_tokens(log.state, log.token_authors, revocation.kept)
 
 
-def _warn_of_results(state: VenueState, token: str) -> list[str]:
-    """Return the lines that warn of unpaid results announced by `token`. If it was stolen, they may well be wrong."""
-    author = Author(Origin.TOKEN, token)
-    payments = [describe_payment(it) for it in state.announced.values() if Author.decode(it.who) == author]
+def _warn_of_results(state: VenueState, tokens: Sequence[str]) -> list[str]:
+    """Return the lines that warn of unpaid results announced by `tokens`. After a theft, they may well be wrong."""
+    authors = [Author(Origin.TOKEN, it) for it in tokens]
+    payments = [describe_payment(it) for it in state.announced.values() if Author.decode(it.who) in authors]
     warning = "WARNING: the results that it has announced stand; `instrument withdraw-result` takes one back"
     return [warning, *payments] if payments else []
 

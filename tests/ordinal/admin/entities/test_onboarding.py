@@ -109,6 +109,7 @@ async def test_it_issues_and_revokes_only_member_tokens(admin: AdminClient, page
         with pytest.raises(ApiError, match=r"^(not_found|invalid_request)") as caught:
             await request
         assert "acme" not in caught.value.message.lower()
+    assert (await refuse(page.revoke_token("bolt", also_revoke="all"))).startswith("forbidden: also_revoke: ")
     assert (await page.revoke_token("bolt")).changes == ["token[bolt] revoked"]
 
 

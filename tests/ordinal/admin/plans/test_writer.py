@@ -609,7 +609,7 @@ async def test_result_is_due_although_venue_time_is_still_that_of_an_old_backup(
             await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)
 
 
-async def test_revocation_names_every_valid_token_that_descends_from_the_revoked_one(
+async def test_revocation_needs_a_choice_for_the_staff_tokens_that_descend_from_the_revoked_one(
     engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def connect(who: str) -> AdminClient:
@@ -628,20 +628,24 @@ async def test_revocation_names_every_valid_token_that_descends_from_the_revoked
         await set_token("token:ops", "desk", "treasury")
         await set_token("token:ops", "link")
         await set_token("token:link", "hidden")
-        await connect("token:hidden").revoke_token("link")
+        await connect("token:hidden").revoke_token("link", also_revoke="none")
         await set_token("user:ana", "link")  # another token with that name
         await set_token("token:link", "unrelated", "viewer")
 
-        warning = [
-            "WARNING: these tokens stay valid, and ops has created or changed them, directly or through others:",
+        listing = [
+            "ops is also behind these tokens, which were revoked earlier: link",
+            "ops has created or changed these tokens, directly or through others, and they are valid:",
             "desk: treasury, created by user:ana, last changed by token:ops",
             "hidden: administrator, created by token:link",
-            "WARNING: ops is also behind these tokens, which are revoked already: link",
+            "say whether they go too; repeat the command with `also_revoke` (--also-revoke): staff, all (member tokens"
+            " too) or none",
         ]
-        assert (await ana.revoke_token("ops")).message.split("\n") == ["token ops revoked", *warning]
-        with pytest.raises(ApiError, match="no token ops") as again:
-            await ana.revoke_token("ops")
-        assert again.value.message.split("\n")[1:] == warning
+        for outcome in ("token ops revoked", "token ops was revoked already"):
+            with pytest.raises(ApiError, match=r"^confirmation_required") as refused:
+                await ana.with_key("key").revoke_token("ops")
+            assert refused.value.message.split("\n") == [outcome, *listing]
+        kept = await ana.revoke_token("ops", also_revoke="none")
+        assert kept.message.split("\n") == ["token ops was revoked already", *listing[:-1]]
 
         tokens = {it.name: it for it in (await ana.list_tokens()).tokens}
         desk, hidden = tokens["desk"], tokens["hidden"]
@@ -649,6 +653,14 @@ async def test_revocation_names_every_valid_token_that_descends_from_the_revoked
         assert "2020" < desk.created_at < desk.changed_at < hidden.created_at
         restarted = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "user:ana"))
         assert (await restarted.list_tokens()).tokens == list(tokens.values())
+
+        taken = await ana.with_key("key").revoke_token("ops", also_revoke="staff")
+        assert taken.changes == ["token[desk] revoked", "token[hidden] revoked"]
+        assert taken.message.startswith("token ops was revoked already, and with it desk, hidden\n")
+        assert {it.name for it in (await ana.list_tokens()).tokens} >= {"innocent", "link", "unrelated"}
+        for name, also_revoke in (("ops", None), ("typo", "all")):
+            with pytest.raises(ApiError, match=f"^not_found: no token {name}"):
+                await ana.revoke_token(name, also_revoke=also_revoke)
 
 
 async def test_colleagues_with_sudo_share_their_idempotency_keys(
