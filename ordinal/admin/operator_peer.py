@@ -324,16 +324,18 @@ class OperatorPeer:
         async with self._limit_time(partition):
             return await retry_until_connected(read)
 
-    async def read_commands(self, partition: str, first: Position = Position(0)) -> dict[int, bytes]:
-        """Return the payloads of the `operator` and emergency streams by position, in order, from `first` on."""
+    async def read_commands(
+        self, partition: str, first: Position = Position(0), is_selected: Callable[[str], bool] = is_command_stream
+    ) -> dict[int, bytes]:
+        """Return the payloads of the command streams, or of others, by position and in order, from `first` on."""
         payloads: dict[int, bytes] = {}
 
         def take_run(run: ReadRun) -> None:
-            if is_command_stream(run.stream):
+            if is_selected(run.stream):
                 payloads.update(enumerate(run.payloads, run.position))
 
         state = await self.fetch_state(partition, None)
-        if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
+        if ends := {stream: end for stream, end in state.stream_ends.items() if is_selected(stream) and end}:
             client = self._clients[partition]
             reading = client.subscribe(partition, _RunReader(take_run), DURABLE, first, tuple(ends))
             async with self._limit_time(partition, lambda: reading.end):

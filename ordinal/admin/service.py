@@ -12,7 +12,7 @@ from exchange.hosting.safe_mode_request import has_request
 from exchange.records.partitions import COMMAND
 from exchange.records.tables import InvalidKeysError
 from exchange.records.trading.entities import Token
-from exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
+from exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced, ResultWithdrawn
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.fair_queue import FairQueue
 from exchange.runtime.reasons import reason_of
@@ -75,6 +75,7 @@ _RESULT_EVENTS = {
     InstrumentDelisted: "announced result paid",
     PaymentHeld: "payment held",
     ResultAnnounced: "payment postponed",
+    ResultWithdrawn: "halted result withdrawn",
 }
 
 
@@ -235,8 +236,9 @@ class OperatorService:
                     log.info("plan not completed yet", reason=logged)
 
     async def pay_results(self, monitor: Monitor) -> None:
-        """Pay, hold or postpone each announced result that is due, until cancelled. Every monitor does this."""
+        """Pay, hold, postpone or withdraw each announced result, until cancelled. Every monitor does this."""
         logged, seen, up_since, held_until = "", 0, 0, 0.0
+        examined: set[str] = set()
         while True:
             await asyncio.sleep(_RESULTS_INTERVAL_S)
             if not (now := monitor.venue_time):
@@ -253,14 +255,15 @@ class OperatorService:
             if abs(now - seen) > _OUTAGE_NS:
                 up_since = now
             seen = now
-            if not monitor.entities.announced:
-                continue
-            if not plan_due_results(monitor.entities, now, is_held, up_since, held_until):
+            # Look at a halted contract at once, so that members do not see its result until it is due.
+            halted = monitor.select_halted(monitor.entities.announced) if monitor.entities.announced else set()
+            examined &= halted
+            if halted == examined and not plan_due_results(monitor.entities, now, is_held, up_since, held_until):
                 continue
             try:
                 for record in await handle_due_results(self._context, up_since, held_until):
                     log.info(_RESULT_EVENTS[type(record)], symbol=name_entity(record))
-                logged = ""
+                logged, examined = "", halted
             except (ApiError, CommandError, ForeignRecordsError, InvalidKeysError, LogError) as error:
                 if logged != reason_of(error):
                     logged = reason_of(error)

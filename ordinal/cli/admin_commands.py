@@ -200,6 +200,8 @@ async def change_instrument(
 async def halt_instrument(admin: AdminClient, symbol: Symbol, why: _PublicWhy = "", by: _PrivateBy = "") -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
+    A contract's announced result is withdrawn.
+
     Needs no valid config, only the data directory. On a single host, a halt that cannot be sequenced stays pending.
     """
     return await _send_emergency_command(admin.halt(symbol, why, by))

@@ -287,7 +287,7 @@ class AdminClient:
     # --- the market
 
     async def halt(self, symbol: str, why: str = "", by: str = "") -> Result:
-        """Halt an instrument. Members and the public see `why`, but not the name `by`."""
+        """Halt an instrument, and withdraw any announced result. The public sees `why`, but not the name `by`."""
         body = Halt(why=why, by=by)
         return await self._post("/instruments/{symbol}/halt", body, symbol=symbol)
 

@@ -5,7 +5,7 @@ Polling runs in the background and requests are served from the latest results, 
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -25,6 +25,7 @@ from exchange.hosting.safe_mode_request import has_request
 from exchange.hosting.status_client import StatusClient
 from exchange.record_text import time_text
 from exchange.records.partitions import COMMAND, PartitionKind
+from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import kind_and_reason
@@ -53,7 +54,7 @@ from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.monitor import safe_mode
 from ordinal.monitor.assessment import CauseHistory
 from ordinal.monitor.health import HealthEvaluator
-from ordinal.monitor.market_state import list_active_switches
+from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
 
@@ -254,6 +255,12 @@ class Monitor:
         """Return whether payouts are on hold, because of safe mode or of a venue-wide kill switch."""
         switches = list_active_switches(list_statuses(self.polled, DecoderHostStatus))
         return self.is_in_safe_mode() or any(it.scope == "venue" for it in switches)
+
+    def select_halted(self, symbols: Iterable[str]) -> set[str]:
+        """Return those of `symbols` that were halted at the last poll."""
+        markets = select_markets(list_statuses(self.polled, DecoderHostStatus)).values()
+        phases = [market.trading.phases for market in markets if market.trading is not None]
+        return {symbol for symbol in symbols if any(it.get(symbol) == TradingPhase.HALTED.name for it in phases)}
 
     def is_plan_log_alive(self) -> bool:
         """Return whether the `command` partition, which holds the plan log, accepted records at the last poll."""

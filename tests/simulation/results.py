@@ -102,6 +102,9 @@ class Payer:
     def are_payments_held(self) -> bool:
         return False
 
+    def select_halted(self, symbols: object) -> set[str]:
+        return set()
+
     def is_plan_log_alive(self) -> bool:
         return True  # otherwise `venue_time` stands still
 

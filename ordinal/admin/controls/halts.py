@@ -13,6 +13,7 @@ from exchange.matching.matcher import Matcher
 from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading import operator_commands
 from exchange.records.trading.operator_commands import (
+    EmergencyCommand,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
@@ -37,20 +38,31 @@ async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str
     halted: set[str] = set()
     for partition in (name for name in peer.venue.symbol_partitions if name in partitions):
         await peer.open(partition, operator_commands.STREAM)
-        phases, _ = await _fetch_controls(peer, partition)
-        halted.update(symbol for symbol, phase in phases.items() if phase == TradingPhase.HALTED.name)
+        halted |= await fetch_halted(peer, partition)
     return halted
+
+
+async def fetch_halted(peer: OperatorPeer, partition: str) -> set[str]:
+    """Return the halted instruments of a partition. Raises UnreachableError."""
+    phases, _ = await _fetch_controls(peer, partition)
+    return {symbol for symbol, phase in phases.items() if phase == TradingPhase.HALTED.name}
+
+
+async def read_pending(peer: OperatorPeer) -> list[EmergencyCommand]:
+    """Return the pending commands. Raises UnreachableError.
+
+    Call this before you ask the matchers. A command moves from here to the log, so the other order could miss it in
+    both places.
+    """
+    try:
+        return [it.command for it in await call_with_timeout(PendingCommands(peer.data_dir).read)]
+    except OSError as error:
+        raise UnreachableError(f"the pending commands cannot be read: {system_reason_of(error)}") from error
 
 
 async def is_venue_killed(peer: OperatorPeer) -> bool:
     """Return whether the venue's kill switch is pending, or active in any partition. Raises UnreachableError."""
-    # Check the pending commands before the matchers. A command moves from there to the log, so the other order could
-    # miss it in both places.
-    try:
-        pending = await call_with_timeout(PendingCommands(peer.data_dir).read)
-    except OSError as error:
-        raise UnreachableError(f"the pending commands cannot be read: {system_reason_of(error)}") from error
-    if any(isinstance(it.command, KillSwitchSet) and it.command.scope is KillScope.VENUE for it in pending):
+    if any(isinstance(it, KillSwitchSet) and it.scope is KillScope.VENUE for it in await read_pending(peer)):
         return True
     for partition in peer.venue.symbol_partitions:
         _, switches = await _fetch_controls(peer, partition)

@@ -22,14 +22,17 @@ from ordinal.admin.controls.halts import is_venue_killed
 from ordinal.admin.entities.entity_routes import claim_venue
 from ordinal.admin.maintenance.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.plans.plan import name_entity
 from ordinal.admin.plans.result_rules import describe_payment, list_due, plan_due_results, restart_delay
+from ordinal.admin.results.halted_results import plan_withdrawals
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 
 _CLAIM_S = 2.0
 """How long a command that sets or lifts the venue's kill switch waits for the plan log. It succeeds either way."""
 _LISTED_RESULTS = 20
-_FAILURES = (ApiError, CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
+FAILURES = (ApiError, CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
+"""The errors with which a use of the plan log can fail."""
 
 
 async def find_hold(context: Context, peer: OperatorPeer) -> str:
@@ -40,12 +43,18 @@ async def find_hold(context: Context, peer: OperatorPeer) -> str:
 
 
 async def handle_due_results(context: Context, up_since: UtcNs, held_until: float) -> list[RefdataRecord]:
-    """Pay, hold or postpone each announced result that is due. Return the records. See `plan_due_results`."""
+    """Withdraw each halted result, and pay, hold or postpone the others that are due. See `plan_due_results`.
+
+    Return the records.
+    """
 
     async def plan(peer: OperatorPeer) -> list[RefdataRecord]:
         now = await fetch_venue_time(context.venue, context.data_dir)
         is_held = bool(await find_hold(context, peer))
-        return plan_due_results(context.writer.log.state, now, is_held, up_since, held_until)
+        withdrawals = await plan_withdrawals(peer, context.writer.log.state)
+        halted = {it.symbol for it in withdrawals}
+        due = plan_due_results(context.writer.log.state, now, is_held, up_since, held_until)
+        return [*withdrawals, *(it for it in due if name_entity(it) not in halted)]
 
     # Check without the claim first. If a matcher is dead, the check is slow, and would block all other changes.
     async with context.connect() as peer:
@@ -100,7 +109,7 @@ async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]
             records = plan_end_of_hold(context, await estimate_venue_time(context.venue, context.data_dir))
             await context.writer.commit(peer, records)
             await context.writer.reconcile(peer)
-        except _FAILURES as error:
+        except FAILURES as error:
             lines.append(f"a monitor will give the held payments their new delay, because of: {reason_of(error)}")
         else:
             lines += _shorten([*map(describe_payment, context.writer.log.state.announced.values())])
@@ -112,7 +121,7 @@ async def _record_hold(context: Context, peer: OperatorPeer) -> None:
     The command could die just after it has lifted the kill switch. Without these records, a monitor would then pay the
     results at once.
     """
-    with suppress(*_FAILURES):
+    with suppress(*FAILURES):
         async with asyncio.timeout(_CLAIM_S):
             now = await estimate_venue_time(context.venue, context.data_dir)
             held = plan_due_results(context.writer.log.state, now, is_held=True, up_since=now)
@@ -124,7 +133,7 @@ async def _claim_if_announced(context: Context) -> AsyncIterator[OperatorPeer | 
     """Yield a peer that has claimed the plan log. Yield None if no result is announced, or if the claim times out."""
     async with AsyncExitStack() as stack:
         claimant = None
-        with suppress(*_FAILURES):
+        with suppress(*FAILURES):
             async with asyncio.timeout(_CLAIM_S):
                 if (await context.read_state()).announced:
                     peer = await stack.enter_async_context(context.connect())

@@ -1,5 +1,6 @@
 """The routes of the operator API for a contract's result. Docstrings appear in the OpenAPI document."""
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
@@ -34,12 +35,14 @@ from ordinal.admin.plans.result_rules import (
     list_doubts,
 )
 from ordinal.admin.plans.writer import WILL_COMPLETE
-from ordinal.admin.results.payments import find_hold
+from ordinal.admin.results.payments import FAILURES, find_hold
 from ordinal.api.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.api.errors import ApiError
-from ordinal.errors import CommandError, RejectedError, UnreachableError
+from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError
 from ordinal.http.routes import Route
 
+_READING_S = 2.0
+"""How long the reply to a contract's halt waits for the plan log, to see whether a result is announced."""
 _HALT_REASON = "The contract is being settled"
 """The reason given for the halt before a settlement. A halt's reason is public, so the request's `why` is not used."""
 
@@ -167,14 +170,44 @@ async def withdraw_result(context: Context, parameters: BySymbol, body: Command)
 
     The contract is halted until it is resumed, or stays closed if `closes_at` has passed.
     """
-    symbol = parameters.symbol
+    return await _withdraw(context, parameters.symbol, context.who, body.why)
+
+
+async def withdraw_halted_result(context: Context, halt: InstrumentHalted) -> Result | None:
+    """Withdraw a contract's result once its halt is in the log. Return None if it has no result.
+
+    Raises RejectedError if the result has been paid, and CheckFailedError if that is not known.
+    """
+    symbol = halt.symbol
+    # Use the reference data that the halt has read, so that the halt of any other instrument needs no plan log.
+    listings = [it.state.venue for it in context.names.values() if symbol in it.state.venue.instruments]
+    if not any(it.last_settings[symbol].cash_settled for it in listings):
+        return None
+    was_announced = any(symbol in it.announced for it in listings)
+    with suppress(*FAILURES):
+        async with asyncio.timeout(_READING_S):
+            was_announced |= symbol in (await context.read_state()).announced
+    if not was_announced:
+        return None
+    try:
+        return await _withdraw(context, symbol, halt.who, halt.why, is_repeat_reported=True)
+    except InvalidKeysError as error:
+        raise RejectedError(f"the halt came too late: {error}") from error
+    except FAILURES as error:
+        problem = f"{symbol} is halted, but its result is not withdrawn yet: {reason_of(error)}"
+        outlook = "The venue will withdraw it, unless its payment was under way. Repeat the command to find out"
+        raise CheckFailedError([problem, outlook]) from error
+
+
+async def _withdraw(context: Context, symbol: str, who: str, why: str, is_repeat_reported: bool = False) -> Result:
+    """Withdraw a result. With `is_repeat_reported`, the reply is the same if a monitor has just done so."""
     async with context.connect(COMMAND) as peer:  # skip the `changing` queue, to overtake other changes
         state = await claim_log(context, peer)
         if symbol not in state.delisted:
             find_partition(state, symbol)
-        plan = await context.writer.plan(Wanted(withdrawn_results=(symbol,)), context.who, body.why)
+        plan = await context.writer.plan(Wanted(withdrawn_results=(symbol,)), who, why)
         await context.writer.commit(peer, plan.records)
-        if not plan.records:
+        if not plan.records and not (is_repeat_reported and symbol in state.withdrawn):
             return Result("nothing to change")
         outcome = f"{symbol}: the result {context.writer.log.state.withdrawn[symbol].price} is withdrawn"
     try:

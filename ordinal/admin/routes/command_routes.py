@@ -50,12 +50,12 @@ from ordinal.admin.maintenance.clock import accept_clock
 from ordinal.admin.maintenance.loss import check_local_engine
 from ordinal.admin.maintenance.quarantine import QuarantineTarget, interrupt_replicas, quarantine
 from ordinal.admin.operator_peer import Authority, Confirmation, OperatorPeer
-from ordinal.admin.plans.result_rules import describe_payment
 from ordinal.admin.plans.writer import refuse_outdated
 from ordinal.admin.queries.extensions import describe_extensions
 from ordinal.admin.queries.replays import FindDamage
 from ordinal.admin.queries.trade_lookup import find_trade
 from ordinal.admin.results.payments import report_held_payments, restart_delays_afterwards
+from ordinal.admin.results.result_routes import withdraw_halted_result
 from ordinal.api.admin_messages import (
     PREFIX,
     AcceptDamage,
@@ -119,24 +119,20 @@ async def _change_phase(
 async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) -> Result:
     """Halt an instrument. New orders are rejected until it is resumed; resting orders can still be canceled.
 
+    A contract's announced result is withdrawn, even if the contract is halted already.
     `why` is public: market data shows it as the reason for the halt.
     """
     who = f"{context.who} (by {body.by})" if body.by else context.who
     command = InstrumentHalted(parameters.symbol, who, body.why)
     try:
         message = await run_emergency_command(context.deployment, command, context.names, context.authorize)
-    except RejectedError as error:
-        raise RejectedError([*error.lines, *_warn_of_payment(context, parameters.symbol)]) from error
-    return Result("\n".join([message, *_warn_of_payment(context, parameters.symbol)]))
-
-
-def _warn_of_payment(context: Context, symbol: str) -> list[str]:
-    """Return a warning if a contract has an announced result. This uses the reference data that the halt has read."""
-    results = (names.state.venue.announced.get(symbol) for names in context.names.values())
-    if (result := next(filter(None, results), None)) is None:
-        return []
-    remedy = "`instrument withdraw-result` withdraws it, and `kill venue` holds all payments"
-    return [f"WARNING: a halt does not stop the announced result. {describe_payment(result)}; {remedy}"]
+    except RejectedError:
+        if (withdrawal := await withdraw_halted_result(context, command)) is None:
+            raise
+        return withdrawal
+    if (withdrawal := await withdraw_halted_result(context, command)) is None:
+        return Result(message)
+    return Result(f"{message}\n{withdrawal.message}", withdrawal.changes)
 
 
 async def resume_instrument(context: Context, parameters: BySymbol, body: Command) -> Result:

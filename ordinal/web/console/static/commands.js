@@ -46,7 +46,7 @@ function summarize({ message }) {
 export const halt = (symbol, hasResult) => ({
   title: `Halt ${symbol}`,
   effect: hasResult
-    ? "A halt does not stop the payment of the announced result. Withdraw the result, or set the venue's kill switch."
+    ? "The announced result is withdrawn and not paid, and members get news of that. Everyone sees the reason."
     : "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
   verb: "Halt",
   isDangerous: true,

@@ -16,8 +16,10 @@ from typing import Any
 import aiohttp
 import pytest
 
+from exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal import AsyncClient
 from ordinal.admin import idempotency
+from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.credit import overdrafts
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.queries import ledger_accounts
@@ -43,6 +45,7 @@ from ordinal.client import (
 from ordinal.client.admin import AdminClient
 from ordinal.client.ledger import LedgerClient
 from ordinal.config.deployment import load_deployment
+from ordinal.errors import RejectedError
 from tests.kit.configs import write_demo
 from tests.kit.macos import needs_linux
 from tests.kit.operations import admin as run_command
@@ -508,7 +511,10 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await wait_for_terms(desk, rain, status="closed", announced_price="0", settles_at=settles_at)
     assert await buyer.list_orders() == []
     assert (await desk.ledger.get_balances(buyer.name)).balances[rain].total == "100"
+    await desk.admin.withdraw_result(rain)  # a move needs a halt, which must come before the result
+    await desk.admin.change_instrument(rain, {"closes_at": "2020-01-01T00:00:00Z"})
     await desk.admin.halt(rain)
+    await desk.admin.settle(rain, "0", after_s=3_600)
     await desk.admin.change_instrument(rain, {"partition": "sym-2"})
     await wait_for_terms(desk, rain, partition="sym-2", status="closed", announced_price="0", open_interest="100")
 
@@ -729,16 +735,38 @@ async def test_result_is_replaced_and_withdrawn_while_a_check_waits_for_the_ledg
                 await asyncio.sleep(0.05)
         await admin.settle(rain, "0", after_s=3_600)
         await desk.admin.settle(rain, "1", after_s=3_600)
-        assert "a halt does not stop the announced result" in (await admin.halt(rain)).message
-        assert (await admin.withdraw_result(rain)).message == (
+        assert (await admin.halt(rain)).message.split("\n")[1:] == [
             f"{rain}: the result 1 is withdrawn, and is not paid; the contract is halted until `instrument resume`"
-        )
+        ]
+        assert (await admin.withdraw_result(rain)).message == "nothing to change"
         assert not checked.done()
     assert (await checked).message.startswith(f"{future} settled at 1")
     await wait_for_terms(desk, rain, status="halted", announced_price=None, settles_at=None)
     await wait_for_news(member, rain, "RESULT_WITHDRAWN", "RESULT_REPLACED")
     await desk.operator.resume(rain)
     assert (await member.buy(rain, 1, "0.10")).status == "new"
+
+
+async def test_halt_withdraws_only_the_result_before_it_even_if_its_command_dies(
+    venue: RunningVenue, desk: Desk
+) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
+    deployment = load_deployment(venue.data)
+    await desk.admin.settle(rain, "1", after_s=3_600)
+    await run_emergency_command(deployment, InstrumentHalted(rain, "user:ada", "wrong result"))
+    await wait_for_terms(desk, rain, status="halted", announced_price=None)
+
+    await desk.admin.settle(rain, "1", after_s=3_600)
+    withdrawn = f"{rain}: the result 1 is withdrawn, and is not paid; the contract stays closed"
+    assert (await desk.operator.halt(rain)).message == withdrawn  # it was halted already
+
+    await desk.admin.settle(rain, "1", after_s=3, confirm=True)
+    with pytest.raises(RejectedError, match="is halted already"):
+        await run_emergency_command(deployment, InstrumentHalted(rain, "user:ada", "still wrong"))
+    await wait_for_terms(desk, rain, status="halted", announced_price=None, settlement_price=None)
+
+    await desk.admin.settle(rain, "1", after_s=1, confirm=True)
+    await wait_for_terms(desk, rain, settlement_price="1")
 
 
 async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(desk: Desk, venue: RunningVenue) -> None:
