@@ -337,6 +337,7 @@ class Gateway:
         registry = next((port.registry for port in self.ports.values() if name in port.registry.sessions), None)
         if registry and record and registry.sessions[name].entry.identity == record.session.identity:
             self._update_session(registry.sessions[name], record)
+            registry.follow_settings(registry.sessions[name])
             return
         if name in self._opening:
             self._opening.pop(name).cancel()
@@ -351,9 +352,8 @@ class Gateway:
         return next((record for record in records if record and record.session.purpose in self.ports), None)
 
     def _update_session(self, session: SessionContext, record: SessionSet) -> None:
-        session.password_hash = record.password_hash
-        session.update(record.session, self._level_of(record.session))
         session.set_disabled(session.name in self._references[record.session.home_partition].state.disabled)
+        session.update(record.session, self._level_of(record.session), record.password_hash)
 
     async def _open_session(self, record: SessionSet) -> None:
         """Add a session, so that it can log on.

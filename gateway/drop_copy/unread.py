@@ -256,10 +256,7 @@ class UnreadMeter:
 
 
 def _is_exempt(session: SessionContext) -> bool:
-    # Use the session's pending settings, if it has any. Changed settings normally take effect at the next disconnect,
-    # but a change of `occasional_reader` applies at once.
-    entry = session.entry if session.pending is None else session.pending[0]
-    return session.disabled or entry.occasional_reader
+    return session.disabled or session.entry.occasional_reader
 
 
 def _find_received_ends(acked: dict[str, int], client: ClientHistory) -> dict[str, int]:

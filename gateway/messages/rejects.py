@@ -190,6 +190,12 @@ class GatewayRejectReason(RejectCode):
         "the operator disabled the session",
         "Ask the operator to enable the session. Its sequence numbers and reports are kept.",
     )
+    SESSION_CHANGED = (
+        LOGOUT,
+        NO_REASON,
+        "the operator changed the session's {}; log on again",
+        "Log on again, with the new password or from an allowed address if those have changed.",
+    )
     NOT_ON_A_DROP_COPY = (
         BUSINESS_MESSAGE_REJECT,
         6,

@@ -114,10 +114,6 @@ class OrderEntryApplication:
         orders = OrderStreams(session.entry, owned, self._clients, self.limits.mass_timeout_s)
         await orders.claim(self._symbol_partitions)
         await orders.recover()
-        if not session.entry.throttle:
-            self.throttles.pop(session, None)
-        elif session not in self.throttles:
-            self.throttles[session] = Throttle(self.limits)
         dispatcher = self._dispatchers[session.user_partition]
         self.handlers[session] = OrderEntryHandler(self, session, owned, orders, dispatcher, self._levels)
         return self.handlers[session]
@@ -178,15 +174,25 @@ class OrderEntryHandler(SessionHandler):
         self._session = session
         self._owned = owned
         self._dispatcher = dispatcher
-        self._throttle = application.throttles.get(session)
+        self._throttle: Throttle | None = None
         self._gate = StallGate(dispatcher.stalls)
         self._default_fields: list[tuple[bytes, bytes]] = []
         self._echo_tags = (*STANDARD_ECHO_TAGS, *encode_tags(session.entry.echo_tags))
         in_flight_orders = application.limits.in_flight_orders
         self._latency = self._owned.latency = LatencyTracker(application.order_latency, in_flight_orders)
+        self._stale_after_ns = 0
+
+    def on_settings_changed(self) -> None:
+        application, session = self._application, self._session
+        if not session.entry.throttle:
+            application.throttles.pop(session, None)
+        elif session not in application.throttles:
+            application.throttles[session] = Throttle(application.limits)
+        self._throttle = application.throttles.get(session)
+        self._default_fields = list_default_fields(session.entry)
         self._stale_after_ns = session.entry.stale_after_s * SECOND_NS
         if self._stale_after_ns and not application.holds_requests:
-            owned.fix.check_clock_above(self._stale_after_ns // 2)
+            self._owned.fix.check_clock_above(self._stale_after_ns // 2)
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         await self._application.cancel_on_disconnect.begin(self._session, self.orders, logon.fields, self._dispatcher)
@@ -195,7 +201,6 @@ class OrderEntryHandler(SessionHandler):
         if event.reset:
             self.orders.sequenced.clear()
         self._renderer.is_order_list_due = self._session.entry.orders_at_logon
-        self._default_fields = list_default_fields(self._session.entry)
         self._dispatcher.logged_on(self._session.entry.participant)[self._session.name] = self._session
         self._session.check_in_flight()
 

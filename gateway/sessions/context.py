@@ -10,15 +10,19 @@ from exchange.records.trading.entities import Session, find_token_name
 from exchange.records.trading.user_stream import user_stream
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
 from exchange.telemetry.status import ClientEvent
+from gateway.fix.dictionary.tags import ORDER_CANCEL_REQUEST, ORDER_MASS_CANCEL_REQUEST
 from gateway.fix.reject_reasons import Reason
 from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.credentials import is_address_allowed
 from gateway.sessions.handler import ConnectionEnd
 from gateway.sessions.order_latency import MessageKey
 from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.setting_changes import LogonChoices, find_stricter, keep_fixed
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake
 
+_CANCEL_TYPES = frozenset((ORDER_CANCEL_REQUEST, ORDER_MASS_CANCEL_REQUEST))
 _REJECTED_LOGONS = 100
 _REJECTED_LOGON_NS = 15 * 60 * SECOND_NS
 """How long a rejected Logon stays in the count of recent rejects.
@@ -36,9 +40,11 @@ class SessionContext:
     - `intake`: the gateway's `Intake`, or None if the session's requests in flight are not limited.
     - `level`: how many committers must hold a report's cause before the report is sent. It is None if the venue's
       `settle_level` is enough.
-    - `pending`: the new `entry` and `level`, which take effect when the client disconnects.
+    - `pending`: the `entry` and `level` for the next Logon. A connection keeps some keys (see `setting_changes.py`).
     - `disabled`: whether the operator has disabled the session.
     - `connection`: set from an authenticated Logon until either side closes.
+    - `choices`: what the Logon of that connection has chosen.
+    - `is_barred`: whether the operator has withdrawn that connection's access.
     - `owned`: None unless this gateway owns the session.
     - `releasing`: the task that releases the session.
     - `classifying`: the `RejectClassifier` task of the last connection, if it was still running at the disconnect.
@@ -66,6 +72,8 @@ class SessionContext:
     pending: tuple[Session, int | None] | None = None
     disabled: bool = False
     connection: FixConnection | None = None
+    choices: LogonChoices | None = None
+    is_barred: bool = False
     owned: OwnedSession | None = None
     releasing: asyncio.Task[None] | None = None
     classifying: asyncio.Task[None] | None = None
@@ -113,18 +121,41 @@ class SessionContext:
             return False
         return self.connection.has_input_ended or (self.owned is not None and self.owned.has_received_logout)
 
-    def update(self, entry: Session, level: int | None) -> None:
-        """Change the settings as soon as no client is connected."""
-        if self.connection is None:
+    def update(self, entry: Session, level: int | None, password_hash: str) -> None:
+        """Change the settings. Log out a client that they no longer admit, or whose connection cannot follow them."""
+        has_new_password, self.password_hash = password_hash != self.password_hash, password_hash
+        if self.connection is None or self.choices is None:
             self.entry, self.level, self.pending = entry, level, None
-        else:
-            self.pending = entry, level
+            return
+        stricter = list(find_stricter(self.entry, entry, self.choices))
+        if (level or 0) > (self.level or 0):
+            stricter.append("committed")
+        self.entry, self.pending = keep_fixed(self.entry, entry), (entry, level)
+        changed = GatewayRejectReason.SESSION_CHANGED
+        if has_new_password:
+            self.bar(changed.format("password"))
+        elif not is_address_allowed(self.connection.address, entry.addresses):
+            self.bar(changed.format("addresses"))
+        elif entry.versions and self.choices.version not in entry.versions:
+            self.bar(changed.format("versions"))
+        elif stricter and (self.owned is None or self.owned.end is None):
+            # The client can come straight back, so this is no reason to cancel its orders.
+            self.log_out(changed.format(", ".join(stricter)), ConnectionEnd.STOP)
 
     def set_disabled(self, disabled: bool) -> None:
         """Disable or enable the session. Disabling it logs out its client."""
         was_disabled, self.disabled = self.disabled, disabled
         if disabled and not was_disabled:
-            self.log_out(GatewayRejectReason.SESSION_DISABLED.format(), ConnectionEnd.LOST)
+            self.bar(GatewayRejectReason.SESSION_DISABLED.format())
+
+    def bar(self, reason: Reason) -> None:
+        """Log out a client that has lost its access. Until it disconnects, it can only cancel orders."""
+        if self.connection is None or self.is_barred:
+            return
+        self.is_barred = True
+        if self.owned is not None:
+            self.owned.fix.accept_types(_CANCEL_TYPES.intersection(self.owned.fix.accepted_types or ()))
+        self.log_out(reason, ConnectionEnd.LOST)
 
     def on_logon_rejected(self, now: MonotonicNs) -> None:
         """Count a Logon with valid credentials that was rejected, unless the operator has disabled the session."""

@@ -19,7 +19,7 @@ class ConnectionEnd(Enum):
     RESET = "reset"
     """The venue logged the client out for a sequence reset, for example on schedule or at the operator's command."""
     STOP = "stop"
-    """A planned shutdown of the venue or the gateway."""
+    """A planned shutdown of the venue or the gateway, or a change of settings that needs a new Logon."""
 
 
 class SessionHandler:
@@ -45,6 +45,9 @@ class SessionHandler:
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""
+
+    def on_settings_changed(self) -> None:
+        """Follow the session's current `entry`. Also called once before the first `on_logon`."""
 
     def on_input_delayed(self, since: MonotonicNs) -> None:
         """Note that input has been waiting since `since`, either in the connection or for a MsgSeqNum gap to close."""

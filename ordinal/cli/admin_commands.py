@@ -349,7 +349,7 @@ async def change_session(
     confirm: _MayNarrow = False,
     why: Why = "",
 ) -> Result:
-    """Change some of a FIX session's keys, and keep the others. Most apply from its next Logon."""
+    """Change some of a FIX session's keys, and keep the others. A restriction applies at once."""
     patch, replaced = _build_patch(Session, options or (), unset or ())
     return await admin.change_session(comp_id, patch, why, replaced, confirm)
 
@@ -429,7 +429,7 @@ async def enable_session(admin: AdminClient, comp_id: CompId, why: Why = "") -> 
 
 @api_command(_session, "password", 'ACME-1 --why "forgotten"')
 async def change_password(admin: AdminClient, comp_id: CompId, why: Why = "") -> Result:
-    """Change a FIX session's password from its next Logon. Prompts for the password or reads it from a pipe."""
+    """Change a FIX session's password, and log its client out. Prompts for the password or reads it from a pipe."""
     return await admin.change_password(comp_id, read_password("session password", f"New password for {comp_id}"), why)
 
 

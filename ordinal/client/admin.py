@@ -249,7 +249,7 @@ class AdminClient:
         return await self._post(f"/sessions/{{comp_id}}/{action}", body, comp_id=comp_id)
 
     async def change_password(self, comp_id: str, password: str, why: str = "") -> Result:
-        """Change a FIX session's password, from its next Logon."""
+        """Change a FIX session's password, and log its client out."""
         return await self._post(
             "/sessions/{comp_id}/password", SetPassword(password=password, why=why), comp_id=comp_id
         )

@@ -49,6 +49,9 @@ class _CombinedHandler(SessionHandler):
     async def prepare_logon(self, logon: LogonReceived) -> None:
         await self._orders.prepare_logon(logon)
 
+    def on_settings_changed(self) -> None:
+        self._orders.on_settings_changed()
+
     def on_input_delayed(self, since: MonotonicNs) -> None:
         self._orders.on_input_delayed(since)
 

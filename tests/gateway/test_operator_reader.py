@@ -262,22 +262,6 @@ async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon
         await running.stop_gateway()
 
 
-async def test_changed_settings_apply_from_the_next_logon(running: Venue) -> None:
-    acme = await running.logged_on()
-    await running.configure("ACME-1", default_account="HOUSE", throttle=True)
-    await acme.order("A1", "buy 1 ALFA 1.00")
-    assert "|1=HOUSE|" not in (await acme.frames(1))[0]
-    await acme.log_off()
-    acme = await running.reconnect(acme, 5)
-    await acme.order("A2", "buy 1 ALFA 1.00")
-    assert values(await acme.frames(1), 1) == ["HOUSE"]
-    assert running.session() in running.gateway.order_entry.throttles
-    await running.configure("ACME-1", default_account=None, throttle=False)
-    await acme.log_off()
-    await running.reconnect(acme, 9)
-    assert running.session() not in running.gateway.order_entry.throttles
-
-
 async def test_default_self_trade_prevention_applies_to_orders_without_their_own(running: Venue) -> None:
     await running.configure("ACME-1", self_trade_prevention="cancel_oldest")
     acme = await running.logged_on()

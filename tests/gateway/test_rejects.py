@@ -375,6 +375,7 @@ def test_every_reject_reason_is_tested() -> None:
         "SESSION_RESET",
         "SESSION_REMOVED",
         "SESSION_DISABLED",
+        "SESSION_CHANGED",
         "REPORTS_UNREADABLE",
         "TOO_MANY_BREACHES",
         "QUEUE_TOO_LONG",

@@ -238,7 +238,7 @@ class Venue:
         await until(lambda: self.gateway.status().refdata["sym-1"] == end)
 
     async def configure(self, *names: str, **keys: Any) -> None:
-        """Change keys of sessions, as the operator does. Most apply from the next Logon."""
+        """Change keys of sessions, as the operator does."""
         for name in names:
             self.sessions[name] = self.sessions[name] | keys
         await self.publish(

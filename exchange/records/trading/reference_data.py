@@ -254,8 +254,6 @@ class SessionSet(Payload, frozen=True, tag=Kind.SESSION_SET.value):
 
     `account_owners` has the participant that owns each of the session's `scope_accounts`, in the same order.
     `session_owners` does the same for `scope_sessions`.
-
-    A new password or drop-copy scope applies at once. The other settings apply from the next Logon.
     """
 
     session: Session

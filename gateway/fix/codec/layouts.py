@@ -90,6 +90,10 @@ class Layouts:
         elif len(self._counts) > _MAX_CANDIDATES:
             self._counts.clear()
 
+    def forget(self) -> None:
+        """Start to learn afresh."""
+        self._counts, self.learned = {}, []
+
     def _is_learned(self, tags: tuple[bytes, ...]) -> bool:
         # This check avoids learning a layout twice. A message with a known layout can still be parsed field by field,
         # and so be counted again, for example during a sequence gap.

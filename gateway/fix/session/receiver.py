@@ -95,6 +95,12 @@ class MessageReceiver:
         framing.garbled_frames = [] if self._settings.report_gaps else None
         self._garbled_before = framing.garbled
 
+    def accept_types(self, msg_types: frozenset[bytes]) -> None:
+        """Change the application MsgTypes that are accepted."""
+        if msg_types != self._validator.application_types:
+            self._validator.application_types = msg_types
+            self._layouts.forget()  # a message that matches a layout is not validated
+
     def receive(self, data: bytes, now: Instant) -> None:
         """Process all complete frames.
 

@@ -160,7 +160,7 @@ class Session:
         self._clock = PeerClock(writer)
         if not settings.allow_late_messages:
             self.check_clock_above(settings.limits.sending_time_skew_s * SECOND_NS // 2)
-        validator = MessageValidator(settings, self._clock)
+        self._validator = validator = MessageValidator(settings, self._clock)
         self._heartbeats = HeartbeatTimer(settings.limits, state, writer)
         self._handshake = Handshake(settings, state, writer, validator)
         self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake, self._clock)
@@ -517,6 +517,15 @@ class Session:
         state.last_received = alive_at
         if state.gap.requested_until and not state.gap.is_request_deferred:
             state.gap.progress_at = now.monotonic
+
+    @property
+    def accepted_types(self) -> frozenset[bytes] | None:
+        """The application MsgTypes that are accepted now. At first, these are the setting `application_types`."""
+        return self._validator.application_types
+
+    def accept_types(self, msg_types: frozenset[bytes]) -> None:
+        """Accept only these application MsgTypes, from the next message on."""
+        self._receiver.accept_types(msg_types)
 
     def check_clock_above(self, delay_ns: int) -> None:
         """Check the peer's clock with a TestRequest whenever a message seems delayed by more than `delay_ns`.

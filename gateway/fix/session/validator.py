@@ -36,11 +36,12 @@ class MessageValidator:
         self._settings = settings
         self._clock = clock
         self._dictionary = settings.dictionary
+        self.application_types = settings.application_types
         self._max_skew_ns = settings.limits.sending_time_skew_s * SECOND_NS
 
     def accepts(self, msg_type: bytes) -> bool:
         """Whether this is an application MsgType that the session accepts."""
-        accepted = self._settings.application_types
+        accepted = self.application_types
         return (
             msg_type not in ADMIN_MSG_TYPES
             and (accepted is None or msg_type in accepted)

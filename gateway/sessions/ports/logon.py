@@ -31,6 +31,7 @@ from gateway.sessions.credentials import (
 )
 from gateway.sessions.journal import JournalState
 from gateway.sessions.ports.registry import SessionRegistry
+from gateway.sessions.setting_changes import LogonChoices
 from gateway.transport.acceptor import RejectedLogons
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
@@ -254,7 +255,7 @@ class LogonHandler:
 
     async def _accept(self, session: SessionContext, logon: LogonReceived) -> None:
         connection = self._connection
-        self._registry.attach(session, connection)  # from here on, a second Logon is rejected
+        self._registry.attach(session, connection, LogonChoices.read(logon))  # a second Logon is now rejected
         if connection.message_log is not None:
             connection.message_log.authenticate(session.entry.purpose)
         # Rate-limit Logons, because each one writes journal records, even if it is then rejected.
@@ -292,6 +293,7 @@ class LogonHandler:
         events = await owned.accept_logon(now)
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)
+        self._registry.follow_settings(session)  # they may have changed while the session was acquired
         owned.start(logon.msg_seq_num, events, instant())
         # Any News about lost data goes out ahead of the backlog. `start` has created the task that sends the backlog,
         # but that task has not run yet.

@@ -22,6 +22,7 @@ from gateway.sessions.context import SessionContext
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.journal import LOSS_NOTICE, Resets
 from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.setting_changes import LogonChoices
 from gateway.transport.fix_connection import FixConnection
 from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake
@@ -127,14 +128,14 @@ class SessionRegistry:
             assert session.releasing is not None
             await asyncio.shield(session.releasing)
 
-    def attach(self, session: SessionContext, connection: FixConnection) -> None:
+    def attach(self, session: SessionContext, connection: FixConnection, choices: LogonChoices) -> None:
         """Reserve a session for an authenticated connection. The session is released when the connection closes."""
 
         def detach() -> None:
             session.connection = None
             self.release(session)
             if session.pending is not None:
-                session.update(*session.pending)
+                session.update(*session.pending, session.password_hash)
 
         # When a client rejects a News(B), a task looks it up in the journal, to see whether it counts as a rejected
         # report. Cancel that task if it still runs for the previous connection. It shares a CPU budget with all
@@ -142,9 +143,15 @@ class SessionRegistry:
         if session.classifying is not None:
             session.classifying.cancel()
             session.classifying = None
-        session.connection = connection
+        session.connection, session.choices, session.is_barred = connection, choices, False
         participant = session.entry.participant
         connection.bind(session.name, participant, self._allowances[participant], self._intake, detach)
+
+    def follow_settings(self, session: SessionContext) -> None:
+        """Make a session's connection follow its current `entry`."""
+        if session.owned is not None and not session.is_barred:
+            session.owned.fix.accept_types(self.application.profile(session).accepted_types)
+            session.owned.handler.on_settings_changed()
 
     def release(self, session: SessionContext) -> None:
         """Start releasing the session, if this gateway owns it."""
@@ -217,11 +224,11 @@ class SessionRegistry:
             owned.send_notice(data_lost_news(losses), partial(state.mark_resets_applied, notice), now)
 
     def remove_session(self, name: str) -> None:
-        """Remove a session and log out its client. The client's messages are still processed until it disconnects."""
+        """Remove a session and log out its client."""
         session = self._removed[name] = self.sessions.pop(name)
         self._rejections.update(session.rejections)
         session.rejections.clear()
-        session.log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
+        session.bar(GatewayRejectReason.SESSION_REMOVED.format())
         log.info("session removed", session=name)
 
     def rejections(self) -> Counter[str]:

@@ -522,7 +522,7 @@ def _check_password(context: Context, password: object, key: str) -> str:
 
 
 async def change_password(context: Context, parameters: ByCompId, body: SetPassword) -> Result:
-    """Change a FIX session's password from its next Logon. This also replaces one that the member has set."""
+    """Change a FIX session's password, and log its client out. This also replaces one that the member has set."""
     comp_id, password_hash = parameters.comp_id, await _hash_password(context, body.password)
     async with claim_venue(context) as peer:
         session = find_session(context.writer.log.state, comp_id)
