@@ -3,6 +3,8 @@
 import ssl
 from pathlib import Path
 
+from exchange.runtime.revocation_lists import enforce_lists
+
 
 def create_verifying_context(
     authorities: str | Path | None, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH
@@ -13,10 +15,13 @@ def create_verifying_context(
     key usage. A private CA from a plain `openssl req -x509` does not, and venues that began on Python 3.11 or 3.12
     depend on such CAs. Signatures, validity periods, host names and a CA's right to sign are still verified.
 
-    A chain must end at a root CA, so an intermediate CA in the file is not trusted by itself.
+    A chain must end at a root CA, so an intermediate CA in the file is not trusted by itself. It must have no
+    certificate that a revocation list in the file revokes, however old that list is.
 
     Raises OSError, including ssl.SSLError, if the file is unreadable or invalid.
     """
     context = ssl.create_default_context(purpose, cafile=authorities)
     context.verify_flags &= ~(ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN)
+    if authorities:
+        enforce_lists(context, Path(authorities).read_bytes())
     return context

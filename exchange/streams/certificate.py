@@ -14,7 +14,7 @@ from typing import Any
 
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import log_failure, spawn
-from exchange.streams.tls import TlsEntry, find_revocation_lists, read_validity, server_context
+from exchange.streams.tls import TlsEntry, read_validity, server_context
 from exchange.telemetry.log import logger
 from exchange.telemetry.problems import Code
 
@@ -51,8 +51,6 @@ class Certificate:
         self._validity = read_validity(entry)
         self._contexts: list[tuple[_RenewableContext, BuildContext]] = []
         self._failure = ""
-        if entry is not None:
-            _warn_of_revocation_lists(entry)
 
     def create_context(self, build: BuildContext = server_context) -> ssl.SSLContext | None:
         """Return an SSL context for a port, or None without TLS. Renewals update the context. Raises OSError."""
@@ -107,7 +105,6 @@ class Certificate:
             context.latest = latest
         self._loaded, self._validity, self._failure = self._seen, validity, ""
         log.info("certificate renewed", path=entry.certificate, expires=f"{validity.end:%F %R} UTC")
-        _warn_of_revocation_lists(entry)
 
     def list_problems(self, now: datetime) -> dict[str, str]:
         """Return what needs the operator's attention, by code."""
@@ -118,20 +115,6 @@ class Certificate:
             problem = f"it keeps its TLS certificate, because the new one cannot be used: {self._failure}"
             problems[Code.CERTIFICATE_NOT_LOADED] = f"{problem}; correct tls.certificate and tls.key before any restart"
         return problems
-
-
-def _warn_of_revocation_lists(entry: TlsEntry) -> None:
-    """Warn that the certificate revocation lists in the CA files are ignored.
-
-    If they were enforced, OpenSSL would reject every client as soon as a list expired, or if a CA had no list.
-    """
-    for path in find_revocation_lists(entry):
-        log.warning(
-            "certificate revocation list ignored",
-            path=path,
-            reason="a revoked client certificate is still accepted",
-            remedy="give each member a CA of its own, and remove that CA from this file to lock its certificates out",
-        )
 
 
 def _hash_files(entry: TlsEntry) -> bytes:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from exchange.runtime.certificate_trust import create_verifying_context
+from exchange.runtime.der import EXTENSIONS_TAG, VERSION_TAG, Field, read_extension, read_signed_fields, split_der
 from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
@@ -16,7 +17,7 @@ CERTIFICATE_WARNING_DAYS = 14
 If the last tenth of the certificate's validity period is shorter than that, health warns only during that tenth.
 """
 _EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
-_VERSION_TAG, _UTC_TIME_TAG, _EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA0, 0x17, 0xA3, 0x82
+_UTC_TIME_TAG, _DNS_NAME_TAG = 0x17, 0x82
 _SUBJECT_ALT_NAME = b"\x55\x1d\x11"
 """The object identifier 2.5.29.17."""
 
@@ -66,12 +67,6 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
     if entry.client_authorities is not None:
         context.verify_mode = ssl.CERT_REQUIRED
     return context
-
-
-def find_revocation_lists(entry: TlsEntry) -> list[str]:
-    """Return the CA files that contain a certificate revocation list. The venue ignores such lists. Raises OSError."""
-    paths = dict.fromkeys(filter(None, (entry.client_authorities, entry.operator_authorities)))
-    return [path for path in paths if b"-----BEGIN X509 CRL-----" in Path(path).read_bytes()]
 
 
 def _load_pair(context: ssl.SSLContext, entry: TlsEntry) -> None:
@@ -135,12 +130,9 @@ def list_certificate_names(entry: TlsEntry) -> list[str]:
 
     This parses the DER itself, because the ssl module decodes only a peer's certificate. Raises OSError.
     """
-    with suppress(ValueError, IndexError, KeyError):
-        fields = dict(_read_fields(entry))
-        for _, extension in _split_der(_split_der(fields[_EXTENSIONS_TAG])[0][1]):
-            (_, identifier), *_, (_, value) = _split_der(extension)
-            if identifier == _SUBJECT_ALT_NAME:
-                return [name.decode() for tag, name in _split_der(_split_der(value)[0][1]) if tag == _DNS_NAME_TAG]
+    with suppress(ValueError, IndexError):
+        names = read_extension(dict(_read_fields(entry)).get(EXTENSIONS_TAG), _SUBJECT_ALT_NAME)
+        return [name.decode() for tag, name in names if tag == _DNS_NAME_TAG]
     return []
 
 
@@ -151,8 +143,8 @@ def read_validity(entry: TlsEntry | None) -> Validity:
     """
     if entry is not None:
         with suppress(ValueError, IndexError):
-            _serial, _algorithm, _issuer, period, *_ = (it for tag, it in _read_fields(entry) if tag != _VERSION_TAG)
-            start, end = (_decode_time(tag, text.decode()) for tag, text in _split_der(period))
+            _serial, _algorithm, _issuer, period, *_ = (it for tag, it in _read_fields(entry) if tag != VERSION_TAG)
+            start, end = (_decode_time(tag, text.decode()) for tag, text in split_der(period))
             return Validity(start, end)
     return Validity()
 
@@ -163,27 +155,9 @@ def _decode_time(tag: int, text: str) -> datetime:
     return datetime.strptime(text, "%Y%m%d%H%M%S%z")
 
 
-def _read_fields(entry: TlsEntry) -> list[tuple[int, bytes]]:
+def _read_fields(entry: TlsEntry) -> list[Field]:
     """Return the signed fields of the venue's certificate."""
-    certificate = _split_der(ssl.PEM_cert_to_DER_cert(_read_own_certificate(entry)))[0][1]
-    return _split_der(_split_der(certificate)[0][1])
-
-
-def _split_der(data: bytes) -> list[tuple[int, bytes]]:
-    """Split a sequence of DER values into (tag, content) pairs.
-
-    The `cryptography` package could decode the certificate. But gateways and sequencers read its validity, and
-    importing that package would slow their start and add to their memory.
-    """
-    values = []
-    while data:
-        tag, length, start = data[0], data[1], 2
-        if length & 0x80:  # long form: the low 7 bits give the size of the length field
-            start += length & 0x7F
-            length = int.from_bytes(data[2:start])
-        values.append((tag, data[start : start + length]))
-        data = data[start + length :]
-    return values
+    return read_signed_fields(ssl.PEM_cert_to_DER_cert(_read_own_certificate(entry)))
 
 
 def check_streams_certificate(entry: TlsEntry) -> None:

@@ -29,6 +29,8 @@ go through `operations`. An in-process venue has its own methods for both, chief
 
 `narrow_link` puts a slow network between a client and any port.
 
+`revocation` makes certificate revocation lists, and TLS handshakes in memory.
+
 `own_data` has a small venue with an ID, whose files a test can replace.
 
 `records` builds requests, operator commands, reference data and other records from keywords. It also has samples, as

@@ -27,6 +27,7 @@ from tests.kit.configs import SCENARIOS, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.operations import add_credentials, admin
 from tests.kit.program import ordinal
+from tests.kit.revocation import create_list
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.stock_quickfix import StockClient
 from tests.kit.waiting import DEADLINE_S, wait_for
@@ -50,7 +51,8 @@ EXPIRY = datetime.now(UTC) + timedelta(days=3)
 def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Write the CA `authority.pem`, and certificates with keys for the venue, a member and an untrusted client.
 
-    `operator.pem` is signed by a separate CA, `operators.pem`.
+    `operator.pem` is signed by a separate CA, `operators.pem`. Each CA file has an expired list, which revokes
+    `stolen.pem` or `lost.pem`.
     """
     directory = tmp_path_factory.mktemp("tls")
     authority = trustme.CA()
@@ -67,6 +69,10 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
     operators = trustme.CA()
     operators.cert_pem.write_to_path(directory / "operators.pem")
     operators.issue_cert("jane@example.org").private_key_and_cert_chain_pem.write_to_path(directory / "operator.pem")
+    for issuer, file, name in ((authority, "authority.pem", "stolen.pem"), (operators, "operators.pem", "lost.pem")):
+        revoked = issuer.issue_cert("thief@example.org")
+        revoked.private_key_and_cert_chain_pem.write_to_path(directory / name)
+        (directory / file).write_bytes(issuer.cert_pem.bytes() + create_list(issuer, revoked.cert_chain_pems[0]))
     return directory
 
 
@@ -97,7 +103,7 @@ def test_session_scripts_pass_over_tls(venue: RunningVenue, files: Path, script:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("certificate", [(), ("--certificate", "stranger.pem")])
+@pytest.mark.parametrize("certificate", [(), ("--certificate", "stranger.pem"), ("--certificate", "stolen.pem")])
 def test_client_without_a_trusted_certificate_is_rejected(
     venue: RunningVenue, files: Path, certificate: tuple[str, ...]
 ) -> None:
@@ -121,8 +127,9 @@ def console(venue: RunningVenue, files: Path, certificate: str) -> int:
 def test_monitor_accepts_operator_but_not_member_certificates(venue: RunningVenue, files: Path) -> None:
     assert f"  health           https://127.0.0.1:{venue.http_port}/health/ready\n" in venue.printed
     assert console(venue, files, "operator.pem") == 200
-    with pytest.raises((ssl.SSLError, urllib.error.URLError, ConnectionError)):
-        console(venue, files, "member.pem")
+    for refused in ("member.pem", "lost.pem"):
+        with pytest.raises((ssl.SSLError, urllib.error.URLError, ConnectionError)):
+            console(venue, files, refused)
 
 
 @pytest.mark.long

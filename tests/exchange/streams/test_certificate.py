@@ -7,12 +7,11 @@ from pathlib import Path
 
 import pytest
 import trustme
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from structlog.testing import capture_logs
+from cryptography.hazmat.primitives import serialization
 
 from exchange.streams.certificate import Certificate
 from exchange.streams.tls import TlsEntry
+from tests.kit.revocation import create_client, create_list, shake_hands
 
 NOW = datetime.now(UTC)
 DAY = timedelta(days=1)
@@ -108,20 +107,13 @@ def test_a_certificate_that_starts_later_is_loaded_at_that_time(tmp_path: Path) 
     assert (port.look_twice(), port.look_twice(NOW + 2 * DAY)) == (["CERTIFICATE_NOT_LOADED"], [])
 
 
-@pytest.mark.parametrize("key", ["client_authorities", "operator_authorities"])
-def test_a_revocation_list_gets_a_warning_when_it_is_added_and_at_each_start(tmp_path: Path, key: str) -> None:
-    port, authorities = Port(tmp_path), tmp_path / "members.pem"
-    issuer = x509.load_pem_x509_certificate(AUTHORITY.cert_pem.bytes()).subject
-    revocations = x509.CertificateRevocationListBuilder(issuer, NOW, NOW + DAY).sign(
-        serialization.load_pem_private_key(AUTHORITY.private_key_pem.bytes(), None), hashes.SHA256()
-    )
+def test_a_revocation_list_applies_without_a_restart(tmp_path: Path) -> None:
+    port, authorities, member = Port(tmp_path), tmp_path / "members.pem", AUTHORITY.issue_cert("member.test")
     AUTHORITY.cert_pem.write_to_path(authorities)
-    entry = TlsEntry(str(port.chain), str(port.key), **{key: str(authorities)})
-    with capture_logs() as lines:
-        port.certificate = Certificate(entry)
-        port.certificate.create_context()
-        authorities.write_bytes(AUTHORITY.cert_pem.bytes() + revocations.public_bytes(serialization.Encoding.PEM))
-        assert port.look_twice() == []
-        Certificate(entry)
-    warning = ("certificate revocation list ignored", str(authorities))
-    assert [(it["event"], it["path"]) for it in lines] == [("certificate renewed", str(port.chain)), warning, warning]
+    port.certificate = Certificate(TlsEntry(str(port.chain), str(port.key), str(authorities)))
+    server, client = port.certificate.create_context(), create_client(AUTHORITY, member)
+    session = shake_hands(client, server).session
+    authorities.write_bytes(AUTHORITY.cert_pem.bytes() + create_list(AUTHORITY, member.cert_chain_pems[0]))
+    assert port.look_twice() == []
+    with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
+        shake_hands(client, server, session)
