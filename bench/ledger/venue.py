@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
@@ -79,7 +80,7 @@ class LedgerVenue:
         async def submit_remaining() -> int:
             booked = 0
             for batch in remaining:
-                outcomes = await self.client.submit_batch(map(build, batch), "committed")
+                outcomes = await self.client.submit_batch(map(build, batch), "committed", datetime.now(UTC))
                 booked += sum(outcome.status == "ok" and not outcome.duplicate for outcome in outcomes)
             return booked
 
@@ -94,7 +95,7 @@ class LedgerVenue:
     async def time_transfer(self, payment: Payment) -> float:
         """Return the seconds until one transfer is committed."""
         submission, start = build_transfer(payment), time.perf_counter()
-        await self.client.submit(submission.operation, submission.reference, "committed")
+        await self.client.submit(submission.operation, submission.reference, "committed", created_at=datetime.now(UTC))
         return time.perf_counter() - start
 
     async def fetch_transactors(self) -> list[DecoderStatus]:

@@ -48,7 +48,7 @@ Limit = Annotated[int, typer.Option(min=1, help="The largest number of items to 
 Ref = Annotated[str | None, typer.Option("--ref", help="Idempotency key: a repeat returns the first outcome.")]
 CreatedAt = Annotated[
     str | None,
-    typer.Option(metavar="TIME", help="When it was first submitted, in RFC 3339. Default: now."),
+    typer.Option(metavar="TIME", help="When it was first submitted, in RFC 3339."),
 ]
 Memo = Annotated[str, typer.Option(help="Text for the transaction and the statements.", show_default=False)]
 Force = Annotated[bool, typer.Option("--force", help="Debit the account even if it is overdrawn or frozen.")]

@@ -4,7 +4,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import uvloop
@@ -60,7 +60,7 @@ class LedgerTarget:
         async def send(ledger: LedgerClient) -> list[Outcome]:
             if may_be_repeat:
                 return await submit_once(ledger, batch, reference, wait, created_at)
-            return await ledger.submit_batch(add_references(batch, reference), wait, created_at)
+            return await ledger.submit_batch(add_references(batch, reference), wait, created_at or datetime.now(UTC))
 
         with _translate_errors():
             try:

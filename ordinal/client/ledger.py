@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from exchange.ledger.service.limits import LedgerServiceLimits
 from exchange.runtime.reasons import reason_of
@@ -22,7 +23,6 @@ from ordinal.api.ledger.operations import (
     Submission,
     Wait,
     add_references,
-    add_time,
     generate_reference,
 )
 from ordinal.api.ledger.responses import (
@@ -79,12 +79,12 @@ class LedgerClient:
         """Execute one operation. A reject raises ApiError with the status as its code.
 
         Without a `reference`, the client generates one for its own retries. Pass one to be able to repeat the call
-        after `outcome_unknown` or a crash. `created_at` is the current time by default. Store it with the reference
-        and pass both again, so that the repeat is safe even after the ledger has forgotten the reference.
+        after `outcome_unknown` or a crash. `created_at` is the time of the first attempt with that reference. Without
+        it, a ledger that has forgotten old references first searches its log, which is slow.
         """
-        reference = generate_reference() if reference is None else reference
-        submission = Submission(operation, reference, memo, created_at or datetime.now(UTC))
-        return await self._post(Outcome, "/v1/operations", wait, submission)
+        if reference is None:
+            reference, created_at = generate_reference(), created_at or datetime.now(UTC)
+        return await self._post(Outcome, "/v1/operations", wait, Submission(operation, reference, memo, created_at))
 
     async def submit_batch(
         self, batch: Iterable[Submission | Operation], wait: Wait = "readable", created_at: datetime | None = None
@@ -93,7 +93,13 @@ class LedgerClient:
 
         An item without a time of its own gets `created_at`, as in `submit`.
         """
-        submissions = add_time(add_references(batch, generate_reference()), created_at or datetime.now(UTC))
+        items, now = [it if isinstance(it, Submission) else Submission(it) for it in batch], datetime.now(UTC)
+        # Only a reference that is generated here is known to be new.
+        timed = (
+            replace(it, created_at=it.created_at or created_at or (now if it.reference is None else None))
+            for it in items
+        )
+        submissions = add_references(timed, generate_reference())
         return await self._post(list[Outcome], "/v1/batches", wait, submissions)
 
     async def get_balances(self, account: str, *, settled: Literal["all", "none"] = "all") -> Balances:
@@ -117,7 +123,7 @@ class LedgerClient:
         cursor: str | None = ""
         while cursor is not None:
             try:
-                page = await self._get(Page[Transaction], "/v1/transactions", reference=reference, cursor=cursor)
+                page = await self.list_uses(reference, cursor)
             except ApiError as error:
                 if found and error.code == "history_removed":  # the search always goes on to the oldest candidate
                     break
@@ -125,6 +131,10 @@ class LedgerClient:
             found += page.items
             cursor = page.next
         return found
+
+    async def list_uses(self, reference: str, cursor: str = "") -> Page[Transaction]:
+        """Return a page of `find_transactions`. An empty page need not be the last."""
+        return await self._get(Page[Transaction], "/v1/transactions", reference=reference, cursor=cursor)
 
     async def get_status(self) -> Status:
         """Return the pipeline's indexes and the alert counts."""

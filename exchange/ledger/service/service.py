@@ -37,7 +37,7 @@ from exchange.records.ledger.transactions import Status, Transaction
 from exchange.records.partitions import CLEARING
 from exchange.runtime.fair_queue import FairQueue
 from exchange.runtime.reasons import reason_of
-from exchange.runtime.times import SECOND_NS, MonotonicSeconds
+from exchange.runtime.times import SECOND_NS, MonotonicSeconds, UtcNs
 from exchange.streams.api import DURABLE, SEQUENCED, StreamClient, Subscription, retry_until_connected
 from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 
@@ -73,7 +73,7 @@ class LedgerService:
     ) -> None:
         self._clients = clients
         self._client = clients[CLEARING]
-        self._limits = limits
+        self.limits = limits
         self._clock = clock or asyncio.get_running_loop().time
         self._publication = self._client.publication(CLEARING, operations_stream(process), None, from_end=True)
         self._pipeline = SubmissionPipeline(self._publication, limits)
@@ -154,6 +154,16 @@ class LedgerService:
         return self._view.scales
 
     @property
+    def time(self) -> UtcNs | None:
+        """The time of the latest transaction that queries reflect, or None if none has followed the checkpoint."""
+        return self._view.time
+
+    @property
+    def has_seen_too_old(self) -> bool:
+        """Whether an operation was too old since the service started, which shows that references are forgotten."""
+        return self._committed.activity.statuses[Status.TOO_OLD] > 0
+
+    @property
     def indexes(self) -> LedgerIndexes:
         """The ids of the latest computed, committed and readable transactions.
 
@@ -214,14 +224,14 @@ class LedgerService:
     ) -> list[Transaction]:
         answer, count = None, _count_operations(submissions)
         try:
-            async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
+            async with asyncio.timeout(self.limits.ledger_timeout_ms / 1000):
                 payloads = await self._admit(submissions, count, holder)
                 authorize()
                 answer = self._pipeline.publish(payloads, wait, self._clock(), count)
                 asyncio.get_running_loop().call_later(_CATCH_UP_DELAY_S, self._view.catch_up)
                 return await answer
         except TimeoutError:
-            limit = f"within {self._limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
+            limit = f"within {self.limits.ledger_timeout_ms} ms (ledger_timeout_ms)"
             if answer is None:
                 raise OverloadedError(f"nothing was submitted {limit}; retry later, or with a smaller batch") from None
             raise OutcomeUnknownError(f"the operations were not {wait} {limit}") from None
@@ -231,22 +241,22 @@ class LedgerService:
 
         The caller must publish them before its next await, or another request could take the room.
         """
-        allowed = self._limits.ledger_batch_operations
+        allowed = self.limits.ledger_batch_operations
         if not 1 <= count <= allowed:
             error = TooLargeError if submissions else InvalidRequestError
             raise error(f"operations: {count} in one request; allowed: 1 to {allowed}")
         self.check_ready()
         is_freeze = count == 1 and type(submissions[0].operation) is FreezeAccount
-        if is_freeze and self._pipeline.in_flight < 2 * self._limits.ledger_in_flight_operations:
+        if is_freeze and self._pipeline.in_flight < 2 * self.limits.ledger_in_flight_operations:
             # Let a single freeze skip the queue, and allow it twice the in-flight limit. It is urgent, and must not
             # wait behind a batch of payouts.
             return _encode_submissions(submissions)
-        if (waiting := self._waiting[holder]) >= self._limits.ledger_waiting_requests:
+        if (waiting := self._waiting[holder]) >= self.limits.ledger_waiting_requests:
             raise OverloadedError(f"{waiting} requests of {holder} are waiting (ledger_waiting_requests); retry later")
         self._waiting[holder] += 1
         try:
             payloads = _encode_submissions(self._order_freezes(await self._complete_reversals(submissions, holder)))
-            size, allowed = sum(map(len, payloads)), self._limits.ledger_in_flight_bytes
+            size, allowed = sum(map(len, payloads)), self.limits.ledger_in_flight_bytes
             if size > allowed:
                 raise TooLargeError(f"operations: {size} bytes in one request; allowed: {allowed}")
             # Wait for room one request at a time. Otherwise small batches could keep taking the room that a large one
@@ -264,7 +274,7 @@ class LedgerService:
         if not ids:
             return submissions
         cursor, reversals = BackwardCursor(self._view.state, partial(self._reader.read, holder)), {}
-        size, allowed = 0, self._limits.ledger_in_flight_bytes
+        size, allowed = 0, self.limits.ledger_in_flight_bytes
         for original, repeats in sorted(Counter(ids).items(), reverse=True):
             # If the transaction to reverse is computed but not committed yet, wait until the view has it. Otherwise its
             # entries could not be copied into the reversal, and the transactor would reject the reversal. That reject

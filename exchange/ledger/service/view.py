@@ -16,6 +16,7 @@ from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
 from exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
 from exchange.records.partitions import CLEARING
 from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.runtime.times import UtcNs
 from exchange.streams.api import History, ReadGapError, StreamClient
 
 
@@ -35,6 +36,8 @@ class LedgerView:
         self._state = state
         self._unapplied: list[Transaction] = []
         self._last_id = state.last_id
+        self.time: UtcNs | None = None
+        """The time of the latest transaction, or None if none has followed the checkpoint."""
         self.count = state.count
         """The next position in the `transactions` stream. It counts all transactions, including the checkpoint's."""
 
@@ -69,6 +72,8 @@ class LedgerView:
                 raise ReadGapError(f"{TRANSACTIONS}: got id {transaction.id}, expected {last_id + 1}")
             last_id = transaction.id
         self._last_id = last_id
+        if transactions:
+            self.time = transactions[-1].time
         self.count += len(transactions)
         self._unapplied += transactions
         if any(each.source != waiting_stream or each.details.effects for each in transactions):

@@ -8,7 +8,7 @@ references may have been forgotten. If the window does not have an operation's r
 
 - After the horizon: the operation is certainly new.
 - At or before the horizon: the operation may be a retry, and is rejected.
-- Not given: the operation is executed as a new one.
+- Not given: the operation is executed as a new one. The ledger API supplies a time (`ledger_api/repeats.py`).
 """
 
 import struct

@@ -186,7 +186,7 @@ class Submission(Request, frozen=True):
 
     `memo` is free text for the transaction and the statements. Every token that may read the transaction sees it.
     `created_at` is the time of the first attempt, and must stay the same in a retry. The ledger then rejects the retry
-    as `too_old` if it may have forgotten the reference, instead of executing the operation again.
+    as `too_old` if it may have forgotten the reference. Without the time, it searches its log for the reference.
     """
 
     operation: Operation

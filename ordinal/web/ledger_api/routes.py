@@ -21,11 +21,13 @@ from ordinal.api.ledger.operations import REMEDIES, Batch, FreezeAccount, Name, 
 from ordinal.api.ledger.presenter import Presenter, present_outcome, present_value, sees_reference
 from ordinal.api.ledger.responses import Outcome, Page, Transaction
 from ordinal.api.schemas import Request
+from ordinal.client.ledger import LedgerClient
 from ordinal.http.openapi import Audience, Json, build_openapi, describe_codes
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.search import SearchText
 from ordinal.http.tokens import check_account, name_holder
 from ordinal.web.ledger_api.converter import convert_batch
+from ordinal.web.ledger_api.repeats import submit_at_most_once
 from ordinal.web.ledger_api.statement_job import StatementBuilder, StatementJob
 
 _AccountFilter = Annotated[str, msgspec.Meta(description="An account, or empty for all.")]
@@ -135,13 +137,19 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
 
     If one is invalid, none is submitted. Otherwise each has its own outcome, which may be a reject.
     """
-    assert context.service is not None
-    if context.token.role == "onboarding":
+    service, token = context.service, context.token
+    assert service is not None
+    if token.role == "onboarding":
         await _check_only_freezes_a_member(context, body)
-    records = await convert_batch(body, context.token, context.service.scales)
-    holder, wait = name_holder(context.token), WaitLevel(parameters.wait)
-    transactions, provisional = await context.service.submit(records, wait, holder, context.authorize)
-    return [present_outcome(transaction, provisional) for transaction in transactions]
+
+    async def send(batch: list[Submission]) -> list[Outcome]:
+        records, wait = await convert_batch(batch, token, service.scales), WaitLevel(parameters.wait)
+        with convert_ledger_errors():
+            transactions, provisional = await service.submit(records, wait, name_holder(token), context.authorize)
+        return [present_outcome(transaction, provisional) for transaction in transactions]
+
+    ledger = LedgerClient(lambda call: answer_call(context, "GET", call))
+    return await submit_at_most_once(service, ledger, token, body, send)
 
 
 async def _check_only_freezes_a_member(context: Context, batch: Batch) -> None:

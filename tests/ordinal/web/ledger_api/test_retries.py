@@ -5,12 +5,19 @@ import json
 import re
 import shlex
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
 
 import pytest
 
+from exchange.ledger.service.errors import HistoryUnavailableError
+from exchange.ledger.service.queries import BackwardCursor
+from exchange.ledger.state import hash_reference
+from exchange.records.ledger.transactions import Transaction
 from exchange.records.trading.reference_data import LimitSet
+from ordinal.api.ledger.operations import Wait
 from ordinal.cli.app import run_command
 from ordinal.client import ApiError, Deposit, Submission, Withdrawal
 from ordinal.client.ledger import LedgerClient, connect
@@ -55,6 +62,57 @@ async def test_late_retry_is_rejected(small: Api) -> None:
     assert await small.fail("/v1/operations", body) == (422, "too_old")
     assert [each["status"] for each in (await small.request("/v1/batches", [body]))[1]] == ["too_old"]
     assert [each.id for each in await (await small.connect()).find_transactions("wire-7")] == [7]
+
+
+async def test_late_retry_without_a_time_gets_its_first_outcome(small: Api) -> None:
+    deposit = {"operation": JSON | {"type": "deposit", "amount": "1.5"}, "reference": "wire-7"}
+    rejected = {"operation": JSON | {"amount": "500"}, "reference": "wire-8"}
+    assert [it["transaction"] for it in (await small.request("/v1/batches", [deposit, rejected]))[1]] == [7, 8]
+    assert small.venue.service.status().log_reads == 0
+    for _ in range(2):  # only the first time does the service not know that references are forgotten
+        await fill_window(small)
+        assert await small.request("/v1/operations", deposit) == (
+            200,
+            {"transaction": 7, "status": "ok", "duplicate": True},
+        )
+        assert await small.fail("/v1/operations", rejected) == (422, "insufficient_funds")
+        assert await small.fail("/v1/operations", deposit | {"operation": JSON}) == (409, "reference_conflict")
+    assert await read_total(small) == "101.50"
+
+
+@pytest.mark.parametrize("last", [Submission(WITHDRAWAL, "last"), Submission(WITHDRAWAL)])
+@pytest.mark.parametrize("wait", ["computed", "readable"])
+async def test_late_batch_executes_only_its_new_items_in_order(small: Api, last: Submission, wait: Wait) -> None:
+    client = await small.connect("bank")
+    old = Submission(Withdrawal("alice", "100", "USD"), "old")
+    await client.submit(old.operation, old.reference)
+    await fill_window(small)
+    set_time(small)
+    new = Submission(Deposit("alice", "3", "USD"), "new")
+    outcomes = await client.submit_batch([new, old, new, last], wait)
+    assert [(it.status, it.duplicate) for it in outcomes] == [("ok", False), ("ok", True), ("ok", True), ("ok", False)]
+    assert (await client.submit(old.operation, old.reference)).transaction == outcomes[1].transaction == 7
+    assert await read_total(small) == "2.00"
+
+
+async def test_late_retry_counts_only_in_the_token_s_sets_of_references(small: Api) -> None:
+    for token, reference in (("bank", "shared"), ("write", "own")):
+        await (await small.connect(token)).submit(WITHDRAWAL, reference)
+    await fill_window(small)
+    set_time(small)
+    attempts = (("bank-2", "shared"), ("write", "own"), ("write", "shared"), ("bank", "own"), ("admin", "own"))
+    outcomes = [await (await small.connect(token)).submit(WITHDRAWAL, reference) for token, reference in attempts]
+    assert [each.duplicate for each in outcomes] == [True, True, False, False, False]
+
+
+async def test_search_that_takes_too_long_executes_nothing(small: Api) -> None:
+    client = await small.connect()
+    await fill_window(small)
+    await client.submit(WITHDRAWAL, "wire-7")
+    small.venue.service.limits = replace(small.venue.service.limits, ledger_timeout_ms=0)
+    with pytest.raises(ApiError, match=r"^query_timeout: created_at is missing.*nothing was executed; send created_at"):
+        await client.submit_batch([Submission(WITHDRAWAL, "wire-8"), Submission(WITHDRAWAL, "wire-7")])
+    assert await read_total(small) == "99.00"
 
 
 @pytest.mark.parametrize(
@@ -114,6 +172,30 @@ async def run(api: Api, tmp_path: Path, capsys: pytest.CaptureFixture[str], monk
     return run_line
 
 
+async def test_nothing_is_paid_again_after_retention_has_removed_its_transaction(
+    small: Api, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, fetch = await small.connect("bank"), BackwardCursor.fetch
+    colliding = next(text for n in count() if hash_reference(text := f"r{n}") == hash_reference("wire-7"))
+
+    async def fetch_retained(cursor: BackwardCursor, transaction_id: int) -> Transaction:
+        if transaction_id <= 7:
+            raise HistoryUnavailableError(f"transaction {transaction_id}", is_removed=True)
+        return await fetch(cursor, transaction_id)
+
+    assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
+    monkeypatch.setattr(BackwardCursor, "fetch", fetch_retained)
+    # Until the ledger forgets a reference, it needs no history.
+    assert [await run(f"withdraw alice 1 USD --ref {it}") for it in ("wire-7", colliding)] == [(0, "ok")] * 2
+    await (await small.connect("write")).submit(Deposit("bob", "1", "USD"), "wire-7")  # in another set
+    await fill_window(small)
+    assert await run("withdraw alice 1 USD --ref wire-7") == (1, "too_old")
+    with pytest.raises(ApiError, match=r"^too_old.*old transactions are removed.*send created_at"):
+        await client.submit(WITHDRAWAL, "wire-7")
+    assert (await client.submit(WITHDRAWAL, colliding)).duplicate
+    assert await read_total(small) == "98.00"
+
+
 async def test_edited_batch_pays_only_its_new_lines(small: Api, run: Run, tmp_path: Path) -> None:
     assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
     await fill_window(small)
@@ -162,8 +244,8 @@ async def test_batch_is_not_paid_again_although_its_first_item_is_the_newest(
 async def test_only_a_repeat_looks_up_every_numbered_reference(
     small: Api, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    find, lookups = LedgerClient.find_transactions, []
-    monkeypatch.setattr(LedgerClient, "find_transactions", lambda *it: lookups.append(it) or find(*it))
+    find, lookups = LedgerClient.list_uses, []
+    monkeypatch.setattr(LedgerClient, "list_uses", lambda *it: lookups.append(it) or find(*it))
     command = write_payouts(tmp_path / "batch", *["0.10"] * 100)
     assert (await run(command), len(lookups)) == ((0, "ok"), 34)
     await fill_window(small)
