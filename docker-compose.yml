@@ -53,7 +53,7 @@ services:
     ports: ["127.0.0.1:9180:9180"]
     depends_on: [postgres, venue]
     environment: {ORDINAL_DROPCOPY_DB: "postgresql://dropcopy:demo@postgres/dropcopy"}
-    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "venue:9002", "--http", "0.0.0.0:9180"]
+    command: ["dropcopy", "run", "dropcopy.toml", "--connect", "venue:9002", "--plain-tcp", "--http", "0.0.0.0:9180"]
     healthcheck:
       <<: *probe
       test: ["CMD", "bash", "-c", "exec <>/dev/tcp/127.0.0.1/9180 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&0 && grep '^HTTP/1.. 200'"]

@@ -144,6 +144,7 @@ def main() -> None:
     parser.add_argument("address", help="HOST:PORT")
     parser.add_argument("session", help="your SenderCompID")
     parser.add_argument("--password", default="demo")
+    parser.add_argument("--plain-tcp", action="store_true", help="allow another host, although this client has no TLS")
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("drop-copy")
     order = commands.add_parser("buy")
@@ -152,6 +153,8 @@ def main() -> None:
     arguments = parser.parse_args()
 
     host, _, port = arguments.address.rpartition(":")
+    if host not in ("127.0.0.1", "::1", "localhost") and not arguments.plain_tcp:
+        sys.exit(f"{host} would get the password in plain text; use a TLS tunnel on 127.0.0.1, or pass --plain-tcp")
     try:
         connection = socket.create_connection((host, port), timeout=10)
     except OSError as error:

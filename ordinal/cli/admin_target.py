@@ -23,6 +23,7 @@ from exchange.telemetry.log import set_up_logging
 from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.admin.controls.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
+from ordinal.api.addresses import check_scheme
 from ordinal.api.admin_messages import (
     PREFIX,
     AdminCall,
@@ -145,7 +146,12 @@ class AdminTarget:
         token = os.environ.get(TOKEN_VARIABLE, "").strip()
         if not (token.isascii() and token.isprintable() and token):
             raise UsageError(f"--url: needs a token; set {TOKEN_VARIABLE}")
-        async with connect_admin(self.url, token, _load_tls()) as admin:
+        tls = _load_tls(self.url)
+        try:
+            check_scheme(self.url, tls)
+        except ValueError as error:
+            raise UsageError(f"--url: {error}, or unset {_AUTHORITIES_VARIABLE} and {_CERTIFICATE_VARIABLE}") from error
+        async with connect_admin(self.url, token, tls) as admin:
             return await request(admin)
 
     async def _send_locally(self, is_direct: bool, call: AdminCall) -> bytes:
@@ -182,9 +188,11 @@ async def _is_responsive(socket: Path, timeout_s: float) -> bool:
     return True
 
 
-def _load_tls() -> ssl.SSLContext:
-    """Return the context for an `https` URL. Without its variables, it has the system's CAs and no certificate."""
-    files = (os.environ.get(name) for name in (_AUTHORITIES_VARIABLE, _CERTIFICATE_VARIABLE))
+def _load_tls(url: str) -> ssl.SSLContext | None:
+    """Return the context of the TLS variables. Without them, an `https` URL gets the system's CAs."""
+    files = [os.environ.get(name) for name in (_AUTHORITIES_VARIABLE, _CERTIFICATE_VARIABLE)]
+    if not any(files) and not url.lower().startswith("https://"):
+        return None
     try:
         return client_context(*(Path(file) if file else None for file in files))
     except OSError as error:

@@ -31,7 +31,7 @@ from ordinal.cli.dropcopy_output import (
     print_rebuild,
     print_table,
 )
-from ordinal.cli.parameters import Json, progress_bars
+from ordinal.cli.parameters import Json, PlainPassword, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
 from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
@@ -61,22 +61,26 @@ dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop co
 
 
 @dropcopy_app.command()
-def run(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+def run(
+    file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None, plain_tcp: PlainPassword = False
+) -> None:
     """Run the recorder, the consumers and the health endpoints until SIGTERM or Ctrl-C. Creates the schema.
 
     Example: ordinal dropcopy run config/dropcopy.toml
     """
-    config = _load(file, db, connect, http)
+    config = _load(file, db, connect, http, plain_tcp)
     _serve(config, ("recorder", *config.consumers), http=True)
 
 
 @dropcopy_app.command()
-def record(file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None) -> None:
+def record(
+    file: ConfigFile, db: Db = None, connect: Connect = None, http: Http = None, plain_tcp: PlainPassword = False
+) -> None:
     """Run only the recorder.
 
     Example: ordinal dropcopy record config/dropcopy.toml
     """
-    _serve(_load(file, db, connect, http), ("recorder",), http is not None)
+    _serve(_load(file, db, connect, http, plain_tcp), ("recorder",), http is not None)
 
 
 @dropcopy_app.command()
@@ -393,13 +397,15 @@ def _find_login_name() -> str:
         return "unknown"
 
 
-def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> DropCopyConfig:
+def _load(
+    file: Path, db: str | None, connect: str | None = None, http: str | None = None, plain_tcp: bool = False
+) -> DropCopyConfig:
     from ordinal.dropcopy.config import load_config
 
     set_command_target(CommandTarget(str(file), db=_format_db_option(db)))
     overrides: dict[str, Any] = {"database": db}
-    if connect is not None:
-        overrides["source"] = {"connect": connect}
+    if connect is not None or plain_tcp:
+        overrides["source"] = {"connect": connect, "plain_tcp": plain_tcp or None}
     if http is not None:
         overrides["monitoring"] = {"http": http}
     with _translate_errors():

@@ -17,8 +17,8 @@ from exchange.streams.tls import client_context
 from gateway.fix.dictionary.tags import Version
 from gateway.messages.dictionary.message_table import Port
 from gateway.messages.dictionary.wire_format import Dialect
-from ordinal.cli.parameters import console, progress_bars
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
+from ordinal.cli.parameters import PlainPassword, console, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.location import find_config
 from ordinal.config.process_plan import join_address
@@ -30,7 +30,7 @@ from ordinal.fix_tools.replay.formats import SYMBOL, SYMBOL_TEXT
 from ordinal.fix_tools.replay.playback import Playback
 from ordinal.fix_tools.replay.player import Player
 from ordinal.fix_tools.replay.recording import open_recording
-from ordinal.fix_tools.session import LogonSettings
+from ordinal.fix_tools.session import LogonSettings, check_private
 
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")
@@ -49,6 +49,7 @@ def client(
     target: Annotated[str, typer.Option(help="TargetCompID: the venue.")] = "ORDINAL",
     tls: Authorities = None,
     certificate: Certificate = None,
+    plain_tcp: PlainPassword = False,
     http_port: Annotated[
         int | None,
         typer.Option(
@@ -64,11 +65,14 @@ def client(
     Example: ordinal client 127.0.0.1:9001 --session ACME-1 --password demo
     """
     host, port = parse_address(address)
+    context = parse_tls(tls, certificate)
+    if password != "":
+        check_private(host, port, context, plain_tcp)
     if password is None:
         password = getpass.getpass(f"Password for {session}: ")
     http_port = http_port or _find_http_port(host, port)
     api_url = None if http_port is None else f"{'https' if tls else 'http'}://{join_address(host, http_port)}"
-    logon = LogonSettings(host, port, session, target, password, parse_tls(tls, certificate))
+    logon = LogonSettings(host, port, session, target, password, context)
     out = console()
 
     def show(renderable: RenderableType) -> None:
@@ -107,6 +111,7 @@ def certify(
     check_orders: Annotated[bool, typer.Option(help="Abort if a session has open orders.")] = True,
     tls: Authorities = None,
     certificate: Certificate = None,
+    plain_tcp: PlainPassword = False,
 ) -> None:
     """Play FIX transcripts against an acceptor or an initiator, and report which pass.
 
@@ -124,6 +129,7 @@ def certify(
         any_text=any_text,
         wait_s=wait,
         tls=parse_tls(tls, certificate),
+        plain_tcp=plain_tcp,
         check_orders=check_orders,
     )
     started = time.time_ns()
@@ -205,6 +211,7 @@ def replay(
     cancel_open: Annotated[bool, typer.Option("--cancel-open", help="First cancel the session's open orders.")] = False,
     tls: Authorities = None,
     certificate: Certificate = None,
+    plain_tcp: PlainPassword = False,
 ) -> None:
     """Play recorded order flow through FIX to a running venue, and print a summary.
 
@@ -213,6 +220,8 @@ def replay(
     Example: ordinal replay config/replay-example.csv --speed 2
     """
     logon = LogonSettings(*parse_address(connect), session, target, password, parse_tls(tls, certificate))
+    if password:
+        check_private(logon.host, logon.port, logon.tls, plain_tcp)
     factor = _parse_speed(speed)
     if symbol is not None and not SYMBOL.fullmatch(symbol):
         raise UsageError(f"--symbol {symbol!r} is not allowed; allowed: {SYMBOL_TEXT}")

@@ -65,6 +65,9 @@ Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overri
 PlainTcp = Annotated[
     bool, typer.Option("--plain-tcp", help="Allow ports without TLS to listen on a non-loopback address.")
 ]
+PlainPassword = Annotated[
+    bool, typer.Option("--plain-tcp", help="Allow sending the password without TLS to a non-loopback address.")
+]
 PublicUrl = Annotated[
     str | None,
     typer.Option("--public-url", metavar="URL", help="The address at which clients reach it through a reverse proxy."),

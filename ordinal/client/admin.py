@@ -25,6 +25,7 @@ from exchange.records.trading.entities import (
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import limit_time
 from exchange.runtime.times import UtcNs
+from ordinal.api.addresses import check_scheme
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     KEY_HEADER,
@@ -551,6 +552,8 @@ async def connect_admin(
     addresses: deque[str | Path] = deque([address] if isinstance(address, str | Path) else address)
     if not addresses:
         raise ValueError("address: the list is empty; give at least one URL")
+    for each in addresses:
+        check_scheme(str(each), tls)
 
     async def send(call: AdminCall) -> bytes:
         current = addresses[0]

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from exchange.ledger.service.limits import LedgerServiceLimits
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.tasks import limit_time
+from ordinal.api.addresses import check_scheme
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.ledger.calls import LedgerCall
 from ordinal.api.ledger.operations import (
@@ -205,6 +206,7 @@ async def connect(
     service is restarting or overloaded. If the very first connection fails, the request fails at once. A statement or a
     history also gets the time for which the service may read its log. A long transfer takes as long as it progresses.
     """
+    check_scheme(str(address), tls)
     async with open_http(address, token, tls) as (http, url):
         yield LedgerClient(HttpTransport(http, url, timeout_s).send)
 

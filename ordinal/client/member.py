@@ -26,6 +26,7 @@ import aiohttp
 import msgspec
 
 from ordinal.api import member_messages as messages
+from ordinal.api.addresses import check_scheme
 from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
 from ordinal.api.member_messages import (
     Fill,
@@ -222,6 +223,7 @@ class AsyncClient:
         timeout_s: float = 30,
         cancel_on_disconnect: bool = False,
     ) -> None:
+        check_scheme(url, tls)
         self._url = url.rstrip("/")
         self._token = token
         self._tls = tls

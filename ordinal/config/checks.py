@@ -5,7 +5,6 @@ import ssl
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
-from ipaddress import ip_address
 
 from exchange.decoding.decoder import DecoderSpec
 from exchange.hosting.decoders import DECODERS
@@ -16,6 +15,7 @@ from exchange.records.platform.projection import kind_of_projection
 from exchange.records.tables import Problem, format_value
 from exchange.records.trading import market_data
 from exchange.streams.tls import check_streams_certificate
+from ordinal.api.addresses import is_loopback
 from ordinal.config.entity_checks import Entities, check_one_of
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import FIX_PORTS, PORTS
@@ -198,14 +198,6 @@ def check_plain_tcp(venue: Venue, allowed: bool, errors: ConfigErrors) -> None:
         if venue.tls is None and not allowed and not is_loopback(host):
             others = "a loopback address such as 127.0.0.1, a table [tls], or venue.plain_tcp = true (--plain-tcp)"
             errors.add(key, f"{format_value(host)} is not allowed with plain TCP; allowed: {others}")
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether only this machine can reach a host name or address."""
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def check_streams_tls(venue: Venue, errors: ConfigErrors) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 from exchange.hosting.process_config import INDEXER
 from exchange.records.tables import format_value, list_keys
 from exchange.streams.address import JETSTREAM
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
 from ordinal.config.entity_checks import check_one_of
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import NODE_PORTS

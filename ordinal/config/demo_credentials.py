@@ -12,7 +12,7 @@ import argon2
 
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.files import warn_if_readable
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
 from ordinal.config.entity_checks import list_names
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.venue import Venue

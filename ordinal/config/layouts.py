@@ -9,7 +9,7 @@ from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.records.tables import format_value
 from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION
 from exchange.streams.address import JETSTREAM
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import NODE_PORTS, PURPOSES
 from ordinal.config.tables import DEFAULT_PORT_BASE, MAX_PORT_BASE, JetStreamTable

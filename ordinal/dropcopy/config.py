@@ -200,6 +200,8 @@ class SourceTable(StrictTable):
     signing_secret_env: Name | None = None
     """The environment variable with the secret for `profile.logon_hook`. The secret itself is never sent."""
     tls: Tls | None = None
+    plain_tcp: bool = False
+    """Allows credentials to be sent beyond loopback without `tls`."""
 
     @model_validator(mode="after")
     def _check_password(self) -> Self:

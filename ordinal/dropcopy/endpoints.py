@@ -10,7 +10,6 @@ import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import asdict
-from ipaddress import ip_address
 
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
@@ -18,6 +17,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, gen
 from exchange.runtime.installation import INSTALLATION
 from exchange.runtime.output import count_dropped_lines
 from exchange.runtime.reasons import is_temporary, suggest_listen_remedy
+from ordinal.api.addresses import is_loopback
 from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
@@ -121,18 +121,11 @@ def _describe_site(monitoring: Monitoring) -> Site:
     host, names = monitoring.http.host, monitoring.http_hosts
     # On a non-loopback address, accept any Host header unless the config lists names. A remote order management system
     # may use any name, and would take a 403 for a closed order gate.
-    if not names and not _is_loopback(host):
+    if not names and not is_loopback(host):
         names = (ANY_HOST,)
     return Site(
         list_hosts((host, *names)), (), "add the name to monitoring.http_hosts", "web pages cannot use this port"
     )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
 
 
 def _respond(document: object, healthy: bool) -> web.Response:

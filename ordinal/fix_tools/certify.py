@@ -20,7 +20,7 @@ from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.dictionary.tags import Tag
 from gateway.fix.session.settings import DEFAULT_LIMITS
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.fix_tools.session import connection_error
+from ordinal.fix_tools.session import check_private, connection_error
 from ordinal.fix_tools.skipped_requests import SkippedRequests
 from ordinal.fix_tools.transcript import (
     Action,
@@ -31,6 +31,7 @@ from ordinal.fix_tools.transcript import (
     frame_to_send,
     mask_secrets,
     read_transcript,
+    sends_secret,
     values_by_tag,
 )
 
@@ -64,7 +65,8 @@ class Certification:
     """Settings of a certification run: the peer's address and the values of the placeholders.
 
     With `listen`, the address is local and the peer connects to it. `wait_s` is the timeout of each step. With
-    `check_orders`, nothing is played if a session has open orders.
+    `check_orders`, nothing is played if a session has open orders. `plain_tcp` lets the transcripts send a password
+    beyond loopback without `tls`.
     """
 
     host: str
@@ -74,6 +76,7 @@ class Certification:
     any_text: bool = False
     wait_s: float = 10.0
     tls: ssl.SSLContext | None = None
+    plain_tcp: bool = False
     check_orders: bool = True
 
 
@@ -163,6 +166,8 @@ async def play_all(certification: Certification, script: Path) -> AsyncIterator[
     """
     files = find_transcripts(script)
     read = [(file, text, _read(file, text)) for file in files for text in [file.read_text("latin-1")]]
+    if any(sends_secret(step, certification.names) for _, _, steps in read for step in steps):
+        check_private(certification.host, certification.port, certification.tls, certification.plain_tcp)
     if certification.check_orders and not certification.listen:
         for logon in _find_logons_to_check([steps for _, _, steps in read], certification.names):
             await _require_no_open_orders(certification, logon)

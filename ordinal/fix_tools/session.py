@@ -17,7 +17,8 @@ from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceive
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
-from ordinal.errors import CheckFailedError, UnreachableError
+from ordinal.api.addresses import is_loopback
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.fix_tools.requests import Request, encode_request
 
 _LOGOUT_TIMEOUT_S = 2
@@ -151,6 +152,13 @@ class ClientSession:
                 self._logout_text = printable(event.text.decode("latin-1"))
         if events:
             self._changed.set()
+
+
+def check_private(host: str, port: int, tls: ssl.SSLContext | None, plain_tcp: bool) -> None:
+    """Raise UsageError if a password for this address would cross a network in plain text, unless `plain_tcp`."""
+    if tls is None and not plain_tcp and not is_loopback(host):
+        problem = f"{host}:{port} is not allowed with plain TCP, which would expose the password"
+        raise UsageError(f"{problem}; allowed: --tls FILE, a loopback address, or --plain-tcp")
 
 
 def connection_error(host: str, port: int, error: OSError) -> UnreachableError:

@@ -202,6 +202,16 @@ def mask_secrets(message: str) -> str:
     return "".join(f"{tag}{equals}{_mask(tag, value)}|" for tag, equals, value in split)
 
 
+def sends_secret(step: Step, names: Mapping[str, str]) -> bool:
+    """Return whether a step sends a password or raw data, either its own or that of the placeholder."""
+    if step.action is not Action.SEND:
+        return False
+    if names.get("PASSWORD") and "<PASSWORD>" in step.message:
+        return True
+    values = values_by_tag(step.message)
+    return any(values.get(tag, "") not in ("", "<PASSWORD>") for tag in _SECRETS)
+
+
 def values_by_tag(message: str) -> dict[bytes, str]:
     """Return the first value of each tag of a message written with `|` for SOH."""
     return {tag.encode(): values[0] for tag, values in _by_tag(_split_fields(message)).items()}

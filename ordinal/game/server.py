@@ -22,12 +22,12 @@ from exchange.runtime.tasks import start_awaited
 from exchange.telemetry.log import logger
 from ordinal.admin.entities.joining import normalize_code
 from ordinal.admin.service import OperatorService
+from ordinal.api.addresses import is_loopback
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import JOIN_PATH
 from ordinal.client.admin import connect_admin
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
-from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
 from ordinal.game import addresses
 from ordinal.game.conductor import Conductor, create_record

@@ -19,9 +19,9 @@ from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.tasks import log_failure, spawn, wait_for_first, watch_process
 from exchange.telemetry.log import logger
 from gateway.message_log.files import UNIDENTIFIED
+from ordinal.api.addresses import is_loopback
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
-from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.loader import check_self_contained

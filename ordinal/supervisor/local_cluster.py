@@ -17,7 +17,7 @@ from exchange.telemetry.status import NodeStatus, SafeModeStatus
 from exchange.telemetry.status_socket import fetch_status
 from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from exchange.hosting.process_config import MonitorEntry
 from exchange.records.trading.entities import Token
-from ordinal.config.checks import is_loopback
+from ordinal.api.addresses import is_loopback
 from ordinal.http.sites import is_cross_origin, parse_host
 from ordinal.http.tokens import DEMO, Tokens, authenticate, hash_token
 

@@ -6,7 +6,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from gateway.fix.codec.fields import SOH, Fields, encode_fields
-from gateway.fix.dictionary.tags import DATA_TAGS, HEADER_TAGS, Tag
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, HEADER_TAGS, Tag
+from ordinal.api.addresses import is_loopback
 from ordinal.dropcopy.config import SESSION_TAGS, DropCopyConfig, encode_values
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 
@@ -24,7 +25,10 @@ class LogonHookError(IngestionError):
 
 
 class LogonBuilder:
-    """Holds the secrets of one session. Raises InvalidInputError if one is missing or the hook cannot be loaded."""
+    """Holds the secrets of one session.
+
+    Raises InvalidInputError if one is missing or would cross a network in plain text, or if the hook cannot be loaded.
+    """
 
     def __init__(self, config: DropCopyConfig) -> None:
         source, profile = config.source, config.profile
@@ -39,6 +43,12 @@ class LogonBuilder:
         self._secrets = [secret.encode() for secret in secrets if secret]
         self._signatures: list[bytes] = []
         self._hook = _load_hook(profile.logon_hook) if profile.logon_hook else None
+        # A hook may return a password, or a signature that can be replayed.
+        has_secret = self._hook or any(self._fields.get(tag) for tag in CREDENTIAL_TAGS - {Tag.USERNAME})
+        if has_secret and source.tls is None and not source.plain_tcp and not is_loopback(source.connect.host):
+            problem = f'"{source.connect}" is not allowed with plain TCP, which would expose the password'
+            allowed = "a table [source.tls], a loopback address, or source.plain_tcp = true (--plain-tcp)"
+            raise InvalidInputError(f"source.connect: {problem}; allowed: {allowed}")
 
     def complete(self, logon: Fields) -> bytes:
         """Return the encoded fields to add to a Logon. Raise LogonHookError if the hook fails."""

@@ -56,6 +56,7 @@ def plan_bots(venue: Venue, data_dir: Path, node: str | None = None) -> BotPlan:
     bots = venue.bots
     if bots is None:
         raise UsageError(f"{venue.file}: has no bots; add a [bots] table, as in config/demo.toml, or omit --bots")
+    # The bots need no check for plain TCP: a venue with bots has no TLS, so its operator has allowed these addresses.
     gateways = [process for process in venue.processes.values() if "order_entry" in process.ports]
     return BotPlan(
         addresses=tuple((_find_host(venue, gateway, node), gateway.ports["order_entry"]) for gateway in gateways),
