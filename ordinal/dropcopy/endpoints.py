@@ -123,9 +123,8 @@ def _describe_site(monitoring: Monitoring) -> Site:
     # may use any name, and would take a 403 for a closed order gate.
     if not names and not is_loopback(host):
         names = (ANY_HOST,)
-    return Site(
-        list_hosts((host, *names)), (), "add the name to monitoring.http_hosts", "web pages cannot use this port"
-    )
+    remedies = "add the name to monitoring.http_hosts", "web pages cannot use this port"
+    return Site(list_hosts((host, *names)), (), *remedies, is_local=not names)
 
 
 def _respond(document: object, healthy: bool) -> web.Response:

@@ -41,13 +41,15 @@ _PREFLIGHT_HEADERS = {
 class Site(NamedTuple):
     """The host names and the web origins that a port allows, in lower case.
 
-    The remedies are the advice in the error for any other host or origin.
+    The remedies are the advice in the error for any other host or origin. `is_local` says that the port serves only
+    this machine, without a proxy.
     """
 
     hosts: Collection[str]
     origins: Collection[str] = ()
     host_remedy: str = "add the name to venue.http_hosts, or give a proxy's URL as venue.public_url"
     origin_remedy: str = "add it to venue.cors_origins"
+    is_local: bool = False
 
 
 SITE = web.AppKey("site", Site)
@@ -70,8 +72,10 @@ def protect_site(application: web.Application, site: Site) -> None:
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
-            # Metrics and health are exempt, because scrapers and probes use names that cannot be listed in advance.
-            if request.path != "/metrics" and not request.path.startswith("/health/"):
+            # Metrics and health are exempt, because the scrapers and probes of other machines use names that cannot be
+            # listed in advance. Those of a local port need no name, and may omit Host, which no browser does.
+            is_probe = request.path == "/metrics" or request.path.startswith("/health/")
+            if not is_probe or (site.is_local and "Host" in request.headers):
                 check_site(application[SITE], request.headers)
             if request.method == "OPTIONS" and "Access-Control-Request-Method" in request.headers:
                 _check_origin(application[SITE], request.headers.get("Origin", ""))

@@ -31,6 +31,10 @@ def is_local_demo(entry: MonitorEntry, tokens: Tokens | None, headers: Mapping[s
         return False
     # Refuse if the config suggests that the port is published. Behind a proxy on this machine, every client has a
     # loopback address, and the proxy may add no header that reveals it.
-    is_published = entry.http_hosts or entry.public_url or entry.trusted_proxies or not is_loopback(entry.host)
     is_proxied = any(name in headers for name in _PROXY_HEADERS)
-    return not is_published and not is_proxied and is_loopback(parse_host(headers)) and is_loopback(peer)
+    return not is_published(entry) and not is_proxied and is_loopback(parse_host(headers)) and is_loopback(peer)
+
+
+def is_published(entry: MonitorEntry) -> bool:
+    """Return whether the monitor's port may have clients on other machines, directly or through a proxy."""
+    return bool(entry.http_hosts or entry.public_url or entry.trusted_proxies) or not is_loopback(entry.host)

@@ -24,7 +24,7 @@ from ordinal.http.routes import Route
 from ordinal.http.sites import Site, list_hosts, parse_host
 from ordinal.http.tokens import authenticate, check_account, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
-from ordinal.web.access import is_local_demo
+from ordinal.web.access import is_local_demo, is_published
 from ordinal.web.client_wheel import add_client_routes
 from ordinal.web.openapi import build_document, build_public_document
 from ordinal.web.public_api.server import OPENAPI_PATH, PublicApi
@@ -74,7 +74,8 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_
     servers = {"servers": [{"url": server_url}]} if server_url else {}
     proxies = Proxies(entry.trusted_proxies, entry.public_url)
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
-    defences = Defences(Site(hosts, origins), monitor.wrong_tokens, monitor.is_in_safe_mode, proxies)
+    site = Site(hosts, origins, is_local=not is_published(entry))
+    defences = Defences(site, monitor.wrong_tokens, monitor.is_in_safe_mode, proxies)
     application = create_application(OPENAPI_PATH, lambda: build_openapi() | servers, timeout_ms, defences)
     application[TRAIL] = monitor.trail
     add_client_routes(application, entry.public_url, timeout_ms)

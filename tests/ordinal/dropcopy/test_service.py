@@ -106,7 +106,8 @@ async def test_an_address_that_is_not_there_yet_is_no_invalid_input():
 @pytest.mark.parametrize(
     ("host", "names", "statuses"),
     [
-        ("127.0.0.1", [], [403, 403, 200]),
+        ("127.0.0.1", [], [403, 403, 403]),
+        ("127.0.0.1", ["dropcopy"], [200, 403, 200]),
         ("0.0.0.0", [], [200, 200, 200]),
         ("0.0.0.0", ["dropcopy"], [200, 403, 200]),
     ],

@@ -3,7 +3,9 @@
 import re
 from pathlib import Path
 
+import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from exchange.records.trading.entities import Participant, Token
 from exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
@@ -62,9 +64,16 @@ async def test_the_socket_has_the_operator_routes_of_the_port(tmp_path: Path) ->
     assert (main, public) == (local, set())
 
 
-async def test_a_foreign_host_reaches_only_metrics_and_health(tmp_path: Path) -> None:
-    main, public, _ = build(tmp_path)
-    for application, expected in ((main, {"/metrics", "/health/live", "/health/ready"}), (public, set())):
+@pytest.mark.parametrize(
+    ("host", "probes"), [("127.0.0.1", set()), ("0.0.0.0", {"/metrics", "/health/live", "/health/ready"})]
+)
+async def test_a_foreign_host_reaches_only_the_probes_of_a_published_port(
+    tmp_path: Path, host: str, probes: set[str]
+) -> None:
+    monitor = create_monitor(tmp_path)
+    monitor.config = replace(monitor.config, monitor=replace(monitor.config.monitor, host=host))
+    main, public, _ = build(tmp_path, monitor)
+    for application, expected in ((main, probes), (public, set())):
         served = set()
         async with serve(application, headers={"Host": "evil.test"}) as client:
             for method, path in list_routes(application):

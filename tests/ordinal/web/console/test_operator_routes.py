@@ -181,7 +181,8 @@ async def test_other_sites_cannot_use_the_port(traded: TradedVenue) -> None:
 
 @pytest.mark.long
 async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenue) -> None:
-    async with aiohttp.request("GET", f"{traded.url}/metrics", headers={"Authorization": "Bearer guess", "Host": "x"}):
+    remote = {"Authorization": "Bearer guess", "Host": "10.0.0.1"}  # a local request to the demo needs no token
+    async with aiohttp.request("GET", f"{traded.url}/metrics", headers=remote):
         pass
     series = 'ordinal_http_wrong_tokens_total{process="services"} 1.0'
     wait_until(lambda: traded.venue.http("/metrics")[1], lambda text: series in text)

@@ -141,7 +141,7 @@ async def test_invalid_request_is_explained(api: ApiClient, name: str, query: Js
 
 
 async def test_foreign_host_and_origin_are_rejected(api: ApiClient) -> None:
-    for path, status in (("/", 403), ("/api/v1/instruments", 403), ("/metrics", 200), ("/health/live", 200)):
+    for path, status in (("/", 403), ("/api/v1/instruments", 403), ("/metrics", 403), ("/health/live", 403)):
         async with api.session.get(path, headers={"Host": "evil.test"}) as response:
             assert response.status == status
             assert response.headers["Content-Security-Policy"].startswith("default-src 'self';")

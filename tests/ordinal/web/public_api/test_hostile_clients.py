@@ -18,7 +18,7 @@ from tests.ordinal.web.public_api.api_client import ApiClient, open_api
 
 LIMITS = "\n[limits]\nhttp_connections = 64\nwebsocket_connections = 4\nhttp_client_timeout_ms = 2_000\n"
 PAGE = {"Origin": "https://app.test"}
-LIVE = b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n"
+LIVE = b"GET /health/live HTTP/1.1\r\nHost: localhost\r\n\r\n"
 pytestmark = [pytest.mark.long, needs_linux]
 
 
@@ -50,7 +50,7 @@ async def test_flood_from_the_probes_address_spares_probes_and_subscribers(venue
         await api.wait_for("instruments")
         subscriber = await api.connect()
         with ExitStack() as flood:
-            for data in (b"", LIVE[:20], LIVE, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n" * 10):
+            for data in (b"", LIVE[:20], LIVE, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n" * 10):
                 for _ in range(100):
                     flood.enter_context(socket.create_connection(("127.0.0.1", venue.http_port))).sendall(data)
                 async with api.session.get("/health/live") as response:
