@@ -16,7 +16,7 @@ import typer
 import uvloop
 
 from exchange.record_text import TIME_FIELDS, printable, value_text
-from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.remedies import format_command
 from exchange.streams.tls import client_context
 from exchange.telemetry.log import set_up_logging
@@ -150,7 +150,8 @@ class AdminTarget:
         try:
             check_scheme(self.url, tls)
         except ValueError as error:
-            raise UsageError(f"--url: {error}, or unset {_AUTHORITIES_VARIABLE} and {_CERTIFICATE_VARIABLE}") from error
+            remedy = f"or unset {_AUTHORITIES_VARIABLE} and {_CERTIFICATE_VARIABLE}"
+            raise UsageError(f"--url: {reason_of(error)}, {remedy}") from error
         async with connect_admin(self.url, token, tls) as admin:
             return await request(admin)
 

@@ -1,11 +1,11 @@
 """Lists every route of the monitor's ports that needs no token. Adding a line here publishes a route."""
 
 import re
+from copy import replace
 from pathlib import Path
 
 import pytest
 from aiohttp import web
-from msgspec.structs import replace
 
 from exchange.records.trading.entities import Participant, Token
 from exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
