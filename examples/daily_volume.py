@@ -26,7 +26,7 @@ ARCHIVE_TRAILER = struct.Struct("<QIII8s")
 DIGEST_HEADER = struct.Struct("<QQqqI")
 MOVED = 2  # the format of the blocks that a move has written
 STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
-TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, *range(200, 205), 213, 221, 267, 311, 312, 321, 420}
+TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, *range(200, 205), 213, 221, 267, 311, 312, 321, 420, 431}
 
 
 def require(condition, problem):

@@ -122,7 +122,7 @@ class Gateway:
         self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders, backpressure)
         has_trades_to_book = CLEARING in clients and "order_entry" in entry.ports
         self._ledger = LedgerMonitor(clients[CLEARING], self.intake, self._fail) if has_trades_to_book else None
-        converter, levels = RequestConverter(self._references), CommitLevels(clients)
+        converter, levels = RequestConverter(self._references, has_ledger=CLEARING in clients), CommitLevels(clients)
         self.order_entry = OrderEntryApplication(
             gateway=config.name,
             clients=clients,

@@ -3,6 +3,7 @@
 import asyncio
 import bisect
 import math
+import re
 import subprocess
 import time
 from collections import defaultdict
@@ -63,7 +64,9 @@ def create_venue(directory: Path, tree: Path, members: Sequence[str], zone: time
     tables += [_format_session(name, "QUIET") for name in (BYSTANDER, *LATECOMERS)]
     tables.append(_format_session(DROP_COPY, "QUIET", f'purpose = "drop_copy"\nscope_participants = {list(members)}'))
     config, credentials = directory / "venue.toml", directory / "venue.credentials.toml"
-    text = config.read_text().replace("[venue]\n", f'[venue]\ntime_zone = "{zone}"\n')
+    # The members buy and sell at one price, and every order is to trade. The baseline's template lacks these keys.
+    text = re.sub(r"(?m)^(self_trade_prevention|price_band|volatility_auction_s) .*", "", config.read_text())
+    text = text.replace("[venue]\n", f'[venue]\ntime_zone = "{zone}"\n')
     config.write_text("\n\n".join([text, *tables]) + "\n")
     cheap = PasswordHasher(time_cost=2, memory_cost=8, parallelism=1).hash(PASSWORD)
     hashes = dict.fromkeys((*members, *occasional, BYSTANDER, DROP_COPY), cheap)

@@ -27,6 +27,8 @@ from exchange.matching.price_band import AWAITED, HELD
 from exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
 from exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
+    Prevention,
+    find_crossed_order,
     find_prevention,
     list_own_orders,
     search_minimum,
@@ -98,7 +100,9 @@ class Executor:
         elif instrument.phase is _CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE:
             self._match(instrument, order, limit)
         elif _can_join_auction(attributes):
-            self._live.rest(instrument, order)
+            waits = attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION
+            if waits or self._prevent_in_auction(instrument, order):
+                self._live.rest(instrument, order)
         else:  # a triggered stop that is IOC, FOK or MinQty; an auction rejects new orders of these kinds earlier
             self._live.cancel_remainder(order, _find_shortfall_reason(attributes))
 
@@ -125,6 +129,18 @@ class Executor:
             self._live.cancel_remainder(order, CancelReason.IMMEDIATE_REMAINDER)
         elif order.leaves:
             self._live.rest(instrument, order)
+
+    def join_closing_auction(self, instrument: TradedInstrument, order: Order) -> None:
+        """Let a live at-the-close order join the closing auction, which has just begun."""
+        if self._find_self_trade(instrument, order) is not None:
+            self._live.take_out(order)
+            if self._prevent_in_auction(instrument, order):
+                self._live.rest(instrument, order)
+            return
+        instrument.waiting.at_the_close.remove(order)
+        self._live.place(instrument, order)
+        self._market.recount(order)
+        self._tape.end_entry(order)
 
     def find_sweep_cost(
         self, participant: str, attributes: OrderAttributes, limit: int | None, lots: int
@@ -407,7 +423,10 @@ class Executor:
             self._live.cancel_remainder(taker, self._market.explain_unfunded(taker))
             return False
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
-        if prevention is not None:  # apply self-trade prevention now, because the uncross will ignore it
+        if self._market.rules.prevents_self_trades_in_auctions:
+            if not self._prevent_in_auction(instrument, taker):
+                return False
+        elif prevention is not None:
             max_visits = self._find_search_limit(taker.participant)
             own_orders, visits = list_own_orders(taker, prevention, opposite, limit, max_visits)
             self._charge_search(taker.participant, visits)
@@ -429,6 +448,24 @@ class Executor:
         # an order without a bound, one lot is enough now, because its funds are checked again at the uncross.
         price, lots = (maker.price, 1) if limit is None else (limit, taker.leaves)
         return funds.count_affordable(taker, price, lots) == lots
+
+    def _prevent_in_auction(self, instrument: TradedInstrument, taker: Order) -> bool:
+        """Apply self-trade prevention to an order that is about to join an auction. Return whether `taker` remains.
+
+        The uncross itself cannot do that, because removing an order would change its price.
+        """
+        while (found := self._find_self_trade(instrument, taker)) is not None:
+            maker, prevention = found
+            if not self._prevent_self_trade(taker, maker, prevention.mode):
+                return False
+        return True
+
+    def _find_self_trade(self, instrument: TradedInstrument, taker: Order) -> tuple[Order, Prevention] | None:
+        prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
+        if prevention is None or not self._market.rules.prevents_self_trades_in_auctions:
+            return None
+        maker = find_crossed_order(taker, prevention, instrument, self._market.find_open_lots(instrument))
+        return None if maker is None else (maker, prevention)
 
     def _prevent_self_trade(self, taker: Order, maker: Order, mode: SelfTradeMode) -> bool:
         """Prevent a self-trade by canceling or decrementing one or both orders. Return whether `taker` remains."""

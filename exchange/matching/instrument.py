@@ -8,11 +8,12 @@ import msgspec
 
 from exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
 from exchange.matching.order_types import AT_THE_CLOSE, STOP
-from exchange.matching.price_band import AWAITED, PriceBand, ReferencePrice
+from exchange.matching.price_band import AWAITED, Confirmation, PriceBand, ReferencePrice
 from exchange.records.amounts import to_exact
 from exchange.records.codec import MAX_INT
 from exchange.records.trading.bands import BASIS_POINTS
 from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
+from exchange.records.trading.moved_orders import LastPriceMoved
 from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import LATEST_RULES, Rules
@@ -174,6 +175,16 @@ class TradedInstrument:
         """Every place in which a live order can be: the two sides of the book, and the queues outside it."""
         return self.book.bids, self.book.asks, *self.waiting.queues
 
+    @property
+    def assets(self) -> tuple[str, str]:
+        """The base asset and the quote asset."""
+        return self.base_asset, self.quote_asset
+
+    @property
+    def tick(self) -> int:
+        """The tick size, in units of 10**-36 of the quote asset (see EXACT_DECIMALS)."""
+        return find_tick(self.units)
+
     def orders(self) -> Iterator[Order]:
         """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
         return chain(self.book.orders(), self.waiting.orders())
@@ -181,7 +192,8 @@ class TradedInstrument:
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Apply the settings of a listing that was sequenced at `position`.
 
-        If the tick size or lot size changes, the caller must first empty the book and call `clear_prices`.
+        If the tick size or lot size changes, the caller must first empty the book, and call `clear_prices` or
+        `keep_prices`.
         """
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.lot_quantity, self.tick_value = find_lot_quantity(self.units), find_tick_value(self.units)
@@ -221,11 +233,12 @@ class TradedInstrument:
             self.reference.confirm(position)
         self.band.follow_uncross(price)
 
-    def restate_last_trade(self, cause: int, price: int | None) -> None:
-        """Reset the last trade price and the band after a bust or correction.
+    def restate_last_trade(self, cause: int, exact_price: int | None) -> None:
+        """Set the last trade price and the band from the last trade that is not busted.
 
-        `cause` and `price` are those of the last trade that is not busted. `price` is None if there is no such trade.
+        `cause` is 0 if that trade was in another partition. `exact_price` is None if there is no such trade.
         """
+        price = None if exact_price is None else round_to_ticks(exact_price, self.tick)
         self.reference.restate_last_trade(cause, price)
         self.band.restate_last_trade(cause, price)
         self.book.bids.is_changed = True  # recompute the indicative price, which depends on the last trade price
@@ -234,6 +247,37 @@ class TradedInstrument:
         """Forget the reference price and the trades before the log `position`. The caller must then apply a listing."""
         self.reference.clear(position)
         self.band.widen(position)
+
+    def keep_prices(self, units: Units, position: int) -> None:
+        """Prepare the prices for other units from `position` on.
+
+        The caller must then apply a listing with those units, and call `Market.restate_last_trade`.
+        """
+        reference, old, new = self.reference, self.tick, find_tick(units)
+        if new != old:
+            reference.earlier_ticks.append((position, old))
+        if reference.operator_price is not None:  # so that the same `reference_price` does not count as a new one
+            reference.operator_price = round_to_ticks(reference.operator_price * old, new)
+        self.band.widen(position)
+
+    def adopt_prices(self, moved: LastPriceMoved, units: Units, position: int) -> None:
+        """Do the same with the prices that the instrument has had in another partition since it was last here."""
+        self.clear_prices(position)
+        self.reference.departures = moved.departures
+        if moved.reference_price is not None:
+            self.reference.operator_price = round_to_ticks(int(moved.reference_price), find_tick(units))
+            self.reference.confirmation = AWAITED if moved.awaits_trade else Confirmation.NOT_NEEDED
+
+
+def find_tick(units: Units) -> int:
+    """Return one tick as an exact price."""
+    tick_mantissa, tick_decimals, _, _ = units
+    return to_exact(tick_mantissa, tick_decimals)
+
+
+def round_to_ticks(exact_price: int, tick: int) -> int:
+    """Return the valid price in ticks that is nearest to an exact price. Half a tick is rounded up."""
+    return min(max(1, (2 * exact_price + tick) // (2 * tick)), MAX_INT)
 
 
 def find_lot_quantity(units: Units) -> int:

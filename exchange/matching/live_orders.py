@@ -142,6 +142,14 @@ class LiveOrders:
         order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
         self.set_open_quantity(order, order.leaves - lots)
 
+    def retreat(self, order: Order, attributes: OrderAttributes) -> None:
+        """Give a live order a stricter limit, with which it cannot trade now, and no more quantity. Write no report."""
+        self.take_out(order)
+        order.leaves, order.price = attributes.quantity - order.cum_qty, attributes.price or 0
+        order.attributes = attributes
+        self.register(order)
+        self.place(self._market.instruments[attributes.symbol], order)
+
     def cap(self, order: Order, excess: int) -> bool:
         """Reduce a live order outside the book by `excess`, the lots by which it exceeds `max_notional`.
 
@@ -171,16 +179,23 @@ class LiveOrders:
         self.expire(self._market.pop_expired_orders(now))
 
     def end_day(self) -> None:
-        """Expire the orders that end with the day, then restate the orders that carry over."""
-        past_dates = self._market.pop_past_dates(self._tape.now)
+        """Expire the orders that end with the day. With a `day_end`, then restate the orders that carry over."""
+        market, has_day_end = self._market, self._market.day.time_of_day is not None
+        past_dates = market.pop_past_dates(self._tape.now)
         ending = [
             order
-            for order in self._market.live_orders()
+            for order in market.live_orders()
             if order.attributes.time_in_force not in OVERNIGHT or order.position in past_dates
         ]
-        self.expire(ending)
-        for order in self._market.live_orders():
-            if not (self._market.credit and self._market.is_parked(order)):
+        spared = {} if has_day_end else market.lasting_orders
+        market.lasting_orders = {
+            order.position: None for order in ending if order.position in spared and order.position not in past_dates
+        }
+        self.expire([order for order in ending if order.position not in market.lasting_orders])
+        if not has_day_end:
+            return
+        for order in market.live_orders():
+            if not (market.credit and market.is_parked(order)):
                 self._tape.write_restated(order)
 
     def remember(self, order: Order, terminal_record: bytes) -> None:

@@ -17,6 +17,7 @@ from exchange.matching.id_aging import IdAging
 from exchange.matching.instrument import TradedInstrument
 from exchange.matching.open_lots import OpenLots
 from exchange.matching.order_book import BookLevel, Order, OrderQueue
+from exchange.matching.order_types import OVERNIGHT
 from exchange.matching.positions import Positions
 from exchange.matching.quotas import Quotas
 from exchange.matching.shared_values import create_sharer
@@ -26,6 +27,7 @@ from exchange.records.codec import MAX_INT
 from exchange.records.trading import reference_data
 from exchange.records.trading.clock import TICK_INTERVALS_MS
 from exchange.records.trading.entities import Participant, ParticipantLimits
+from exchange.records.trading.moved_orders import LastPriceMoved
 from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, SelfTradeMode
 from exchange.records.trading.phases import Schedule, TradingPhase
@@ -189,7 +191,12 @@ class Market:
         self.expire_dates = Expiries(self.participants, "expire_date")
         self.accounts = Accounts()
         self.trades = TradeHistory()
+        self.moved_prices: dict[str, LastPriceMoved] = {}
+        """By symbol, the last price in the partition that the instrument has left most recently, other than this."""
         self.day = TradingDay()
+        self.keeps_day_orders = False
+        self.lasting_orders: dict[int, None] = {}
+        """The positions of the orders that midnight spares, because they were entered when it ended no order."""
         self.schedule: AppliedSchedule | None = None
         self.connections = ConnectionTracker()
         self.quotas = Quotas()
@@ -201,10 +208,7 @@ class Market:
         self.id_aging = IdAging(self.participants)
         self.stall_timeout_ns = MAX_INT
         self.next_deadline: UtcNs = 0
-        """A lower bound for the time of the next expiry, phase change or other deadline.
-
-        Snapshots omit it. A restored matcher starts with 0, which only causes one needless check of the deadlines.
-        """
+        """A lower bound for the next deadline, such as an expiry. Snapshots omit it, which costs one needless check."""
         self.is_large = False
         """Whether the partition had at least LARGE_ORDERS live orders at the last clock tick.
 
@@ -231,6 +235,23 @@ class Market:
         for instrument in self.instruments.values():
             instrument.set_rules(self.rules)
 
+    def find_last_trade(self, instrument: TradedInstrument) -> tuple[int, int | None]:
+        """Return the cause and the exact price of an instrument's last trade that is not busted.
+
+        The cause is 0 if the trade was in another partition. The price is None if there is no such trade.
+        """
+        reference, trade = instrument.reference, self.trades.find_last_price(instrument.symbol)
+        if trade is not None and trade.cause >= reference.start:
+            return trade.cause, trade.price * reference.find_tick(trade.cause, instrument.tick)
+        moved = self.moved_prices.get(instrument.symbol)
+        if moved is not None and moved.price is not None and moved.assets == instrument.assets:
+            return 0, int(moved.price)
+        return 0, None
+
+    def restate_last_trade(self, instrument: TradedInstrument) -> None:
+        """Find an instrument's last trade price again, after a bust, a correction, or a change of its listing."""
+        instrument.restate_last_trade(*self.find_last_trade(instrument))
+
     def note_auction_ends(self) -> None:
         """Note that the end time of any running auction may have changed.
 
@@ -253,6 +274,10 @@ class Market:
                 self.day.set(record, now)
             case LimitSet() if record.name == RULES:
                 self.set_rules(record.value)
+                self._set_default_day_end(now)
+            case LimitSet(name=reference_data.KEEPS_DAY_ORDERS):
+                self.keeps_day_orders = True
+                self._set_default_day_end(now)
             case LimitSet(name=reference_data.REMEMBERED_ORDERS):
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.REMEMBERED_ORDER_DAYS):
@@ -268,6 +293,13 @@ class Market:
             case LimitSet(name=reference_data.TICK_INTERVAL_MS) if record.value in TICK_INTERVALS_MS:
                 self.connections.tick_interval_ms = record.value
 
+    def _set_default_day_end(self, now: UtcNs) -> None:
+        has_default_end = self.rules.day_orders_end_at_midnight and not self.keeps_day_orders
+        if has_default_end and self.day.next_end is None:
+            day_orders = (it for it in self.live_orders() if it.attributes.time_in_force not in OVERNIGHT)
+            self.lasting_orders = {order.position: None for order in day_orders}
+        self.day.set_default_end(has_default_end, now)
+
     def _set_participant(self, participant: Participant) -> None:
         name = participant.name
         if name not in self.participants:
@@ -276,7 +308,7 @@ class Market:
             self.limits.pop(name, None)
         else:
             self.limits[name] = participant.limits
-        if participant.self_trade_prevention is None:
+        if participant.self_trade_prevention is None or participant.self_trade_prevention == "off":
             self.self_trade_modes.pop(name, None)
         else:
             self.self_trade_modes[name] = SelfTradeMode[participant.self_trade_prevention.upper()]

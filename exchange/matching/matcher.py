@@ -26,6 +26,7 @@ from exchange.matching.instrument import TradedInstrument
 from exchange.matching.invariants import find_violation
 from exchange.matching.live_orders import LiveOrders
 from exchange.matching.market import Market, OrderSource
+from exchange.matching.price_band import AWAITED
 from exchange.matching.public_bands import publish_bands
 from exchange.matching.shared_values import LARGE_ORDERS
 from exchange.matching.snapshot import restore_market, snapshot_market
@@ -46,7 +47,7 @@ from exchange.records.trading import (
 )
 from exchange.records.trading.credit import CREDIT, BlockOrders
 from exchange.records.trading.entities import Participant
-from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, LastPriceMoved, PositionsMoved
 from exchange.records.trading.operator_commands import (
     AmendTrade,
     CloseOut,
@@ -93,7 +94,7 @@ from exchange.records.trading.reference_data import (
 from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.runtime.times import UtcNs
 
-VERSION = 18
+VERSION = 19
 """The matcher's version.
 
 Increment it when the matcher's output or snapshot bytes change (docs/internals/decoder-versions.md).
@@ -177,6 +178,22 @@ class Matcher:
             return None
         quantities = {name: pack_amount(market.positions.find_own(symbol, name)) for name in market.participants}
         return PositionsMoved(symbol, self._partition, quantities, symbol not in market.positions.incomplete)
+
+    def export_last_price(self, symbol: str) -> LastPriceMoved | None:
+        """Return the prices that a delisted instrument takes along, or None if it has left under older rules."""
+        instrument = self.instruments.get(symbol)
+        if instrument is None or not (reference := instrument.reference).departures:
+            return None
+        _, price = self._market.find_last_trade(instrument)
+        operator_price = reference.operator_price
+        return LastPriceMoved(
+            symbol=symbol,
+            departures=reference.departures,
+            assets=instrument.assets,
+            price=None if price is None else pack_amount(price),
+            reference_price=None if operator_price is None else pack_amount(operator_price * instrument.tick),
+            awaits_trade=reference.confirmation is AWAITED,
+        )
 
     @property
     def activity(self) -> Activity:

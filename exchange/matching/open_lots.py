@@ -4,7 +4,9 @@ Several risk checks compare an order with the other orders of its participant. O
 check for every order. If each check read all the other orders, that record would take quadratic time.
 """
 
+from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable
+from operator import itemgetter
 
 from exchange.matching.order_book import Order
 from exchange.records.trading.order_entry import Side
@@ -12,6 +14,7 @@ from exchange.records.trading.order_entry import Side
 Pair = tuple[int, int]
 
 _BUY = Side.BUY  # looking up an enum member is slow
+_RANK = itemgetter(0)
 
 
 class _Tally:
@@ -41,15 +44,68 @@ class _Tally:
             self.changed.pop(order, None)
 
 
+Rank = tuple[int, int]
+"""Orders are sorted by this. The second value is the order's position, so that no two ranks are equal."""
+
+
+class _Ranking:
+    """The sorted orders behind `OwnOrders.find_first`. As in a _Tally, a changed order is ranked only when needed."""
+
+    __slots__ = ("changed", "entries", "groups")
+
+    def __init__(self, orders: Iterable[Order]) -> None:
+        self.changed = dict.fromkeys(orders)
+        self.entries: dict[Order, tuple[Rank, str | None]] = {}
+        self.groups: dict[str | None, list[tuple[Rank, Order]]] = {}
+        """The orders with each SelfMatchPreventionID, and under None all of them."""
+
+    def set(self, order: Order, is_open: bool) -> None:
+        """Take an order out of the ranking, and have it ranked again if it is still open."""
+        if entry := self.entries.pop(order, None):
+            rank, self_trade_id = entry
+            for key in dict.fromkeys((None, self_trade_id)):
+                group = self.groups[key]
+                del group[bisect_left(group, rank, key=_RANK)]
+                if not group:
+                    del self.groups[key]
+        if is_open:
+            self.changed[order] = None
+        else:
+            self.changed.pop(order, None)
+
+    def add_changed(self, find_rank: Callable[[Order], Rank | None]) -> None:
+        """Rank the orders that have changed."""
+        for order in self.changed:
+            if (rank := find_rank(order)) is not None:
+                self_trade_id = None if order.attributes.options is None else order.attributes.options.self_trade_id
+                self.entries[order] = rank, self_trade_id
+                for key in dict.fromkeys((None, self_trade_id)):
+                    insort(self.groups.setdefault(key, []), (rank, order), key=_RANK)
+        self.changed.clear()
+
+
 class OwnOrders:
     """One participant's open buys, or its open sells. `lots` is their total open quantity."""
 
-    __slots__ = ("by_order", "lots", "tallies")
+    __slots__ = ("by_order", "lots", "ranking", "tallies")
 
     def __init__(self) -> None:
         self.lots = 0
         self.by_order: dict[Order, int] = {}
         self.tallies: dict[str, _Tally] = {}
+        self.ranking: _Ranking | None = None
+
+    def find_first(self, find_rank: Callable[[Order], Rank | None], self_trade_id: str | None) -> Order | None:
+        """Return the order with the lowest rank, among those with `self_trade_id` if that is given.
+
+        `find_rank` returns None for an order that does not count. Ranks are cached, so it must never differ.
+        """
+        ranking = self.ranking = self.ranking or _Ranking(self.by_order)
+        ranking.add_changed(find_rank)
+        if (group := ranking.groups.get(self_trade_id)) is None:
+            return None
+        _, order = group[0]
+        return order
 
     def add_up(
         self, name: str, measure: Callable[[Order], Pair | None], terms: int = 0, without: Order | None = None
@@ -96,6 +152,8 @@ class OpenLots:
         if own.tallies:
             for tally in own.tallies.values():
                 tally.set(order, lots > 0)
+        if own.ranking is not None:
+            own.ranking.set(order, lots > 0)
 
     def count(self, participant: str, side: Side) -> int:
         """Return the lots of a participant's open buys, or those of its open sells."""

@@ -69,19 +69,32 @@ ORDINARY, WIDE, HELD = BandState.ORDINARY, BandState.WIDE, BandState.HELD
 class ReferencePrice:
     """The last trade price, the operator's price, and the state that says which of the two is the reference price."""
 
-    __slots__ = ("confirmation", "confirmed_at", "last_trade_price", "operator_price", "start")
+    __slots__ = (
+        "confirmation",
+        "confirmed_at",
+        "departures",
+        "earlier_ticks",
+        "last_trade_price",
+        "operator_price",
+        "start",
+    )
 
     def __init__(self) -> None:
         self.last_trade_price: int | None = None
         """The price of the last trade, in ticks.
 
-        It is None until the first trade after the instrument was listed, or after its units or assets changed.
+        It is None until the first trade in the instrument's current assets. After a change of the tick size, it is the
+        nearest multiple of the new one.
         """
         self.start = 0
         """The log position from which trades count for `last_trade_price`.
 
         After a bust, the price falls back to an earlier trade, but never to one before this position.
         """
+        self.earlier_ticks: list[tuple[int, int]] = []
+        """For each change of the tick size since `start`: its log position, and the exact tick size until then."""
+        self.departures = 0
+        """How often the instrument has left this or another partition. It tells whose last price is the latest."""
         self.operator_price: int | None = None
         """The price that the operator has set as the instrument's `reference_price`, in ticks."""
         self.confirmation = Confirmation.NOT_NEEDED
@@ -104,6 +117,10 @@ class ReferencePrice:
             self.confirmation = Confirmation.NOT_NEEDED if price is None else AWAITED
         self.operator_price = price
 
+    def find_tick(self, position: int, current: int) -> int:
+        """Return the exact tick size that applied at a log position from `start` on."""
+        return next((tick for until, tick in self.earlier_ticks if position < until), current)
+
     def confirm(self, position: int) -> None:
         """Note that a trade has confirmed the operator's price. `position` is the log position of its cause."""
         self.confirmation, self.confirmed_at = Confirmation.RECEIVED, position
@@ -115,13 +132,13 @@ class ReferencePrice:
         there is no such trade. If that trade precedes the confirming trade, the operator's price awaits confirmation
         again.
         """
-        self.last_trade_price = price if position >= self.start else None
+        self.last_trade_price = price
         if self.confirmation is Confirmation.RECEIVED and position < self.confirmed_at:
             self.confirmation = AWAITED
 
     def clear(self, position: int) -> None:
         """Forget the operator's price, and the trades before the log `position`."""
-        self.last_trade_price, self.start = None, position
+        self.last_trade_price, self.start, self.earlier_ticks = None, position, []
         self.operator_price, self.confirmation = None, Confirmation.NOT_NEEDED
 
 

@@ -12,8 +12,11 @@ from itertools import islice
 
 import msgspec
 
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.open_lots import OpenLots, Rank
 from exchange.matching.order_book import BookSide, Order
-from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
 
 FILL_OR_KILL_LEVELS = 1_000
 """The most price levels that are checked before a FOK or MinQty order executes.
@@ -24,7 +27,7 @@ This bounds the cost of an order that is then canceled without trading.
 FILL_OR_KILL_ORDERS = 10_000
 """The most resting orders that one search for self-trades visits.
 
-The search is made before a FOK or MinQty order executes, and before an order starts a volatility auction.
+The search is made before a FOK or MinQty order executes.
 """
 
 
@@ -63,13 +66,38 @@ def find_prevention(
     return Prevention(mode or SelfTradeMode.CANCEL_NEWEST, participant, options.self_trade_id)
 
 
+def find_crossed_order(
+    taker: Order, prevention: Prevention, instrument: TradedInstrument, open_lots: OpenLots
+) -> Order | None:
+    """Return the first order of its self-trade group with which `taker` could trade in an uncross, or None.
+
+    Market orders come first, then the best price, then the lowest OrderID. Others' orders that are ahead do not
+    matter, because they can be canceled before the uncross.
+    """
+    is_buy = taker.attributes.side is Side.BUY
+    _, opposite = instrument.sides[taker.attributes.side]
+    market_orders = instrument.waiting.market_sells if is_buy else instrument.waiting.market_buys
+
+    def find_rank(order: Order) -> Rank | None:
+        if order.level.side is market_orders:
+            return -MAX_INT - 1, order.position
+        return (-opposite.sign * order.price, order.position) if order.level.side is opposite else None
+
+    own = open_lots.sides.get((taker.participant, not is_buy))
+    first = None if own is None else own.find_first(find_rank, prevention.self_trade_id)
+    if first is None or first.level.side is market_orders:
+        return first
+    return first if opposite.is_within(first.price, taker.price or None) else None
+
+
 def list_own_orders(
     taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
     """Return the resting orders that `taker` could reach in an uncross and that are in its self-trade group.
 
     Each is paired with the number of lots ahead of it that belong to orders outside the group. Also return the number
-    of orders visited. The search stops after `max_visits` orders.
+    of orders visited. The search stops after `max_visits` orders. Only the rules before
+    `prevents_self_trades_in_auctions` need this.
     """
     own, ahead, visits = [], 0, 0
     for maker in islice(opposite.orders(), max_visits):

@@ -26,8 +26,10 @@ from exchange.matching.quotas import Quotas
 from exchange.matching.shared_values import create_sharer
 from exchange.matching.trade_history import TradeHistorySnapshot
 from exchange.matching.trading_day import TradingDay
+from exchange.records.amounts import WideAmount, pack_amount
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.trading.entities import ParticipantLimits, Units
+from exchange.records.trading.moved_orders import LastPriceMoved
 from exchange.records.trading.operator_commands import KillSwitchSet
 from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, ReplyRoute, SelfTradeMode
 from exchange.records.trading.phases import TradingPhase
@@ -132,6 +134,9 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
 
     The snapshot then has the same bytes as one that release 1.4 wrote. The audit of an old log compares the two.
     """
+    earlier_ticks: list[tuple[int, WideAmount]] | msgspec.UnsetType = msgspec.UNSET
+    """This and `departures` are omitted if they are empty, for the same reason."""
+    departures: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -172,6 +177,9 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     id_aging: AgingState | None = None
     rejected_replaces: dict[str, dict[str, int]] = {}
     """`ClOrdIds.rejected_replaces`, for each participant that has any."""
+    keeps_day_orders: bool = False
+    lasting_orders: list[int] = []
+    moved_prices: dict[str, LastPriceMoved] = {}
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -195,7 +203,8 @@ def restore_market(market: Market, parts: Mapping[str, bytes]) -> None:
 
 
 def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, bytes]) -> None:
-    market.day = state.day
+    market.day, market.keeps_day_orders = state.day, state.keeps_day_orders
+    market.lasting_orders, market.moved_prices = dict.fromkeys(state.lasting_orders), state.moved_prices
     market.connections = state.connections or msgspec.msgpack.decode(parts[_CONNECTIONS], type=ConnectionTracker)
     market.remembered_orders, market.stall_timeout_ns = state.remembered_orders, state.stall_timeout_ns
     market.max_open_orders, market.quotas = state.max_open_orders, state.quotas
@@ -237,6 +246,9 @@ def _encode_state(market: Market) -> bytes:
         participants={name: (ids.older.state(), ids.younger.state()) for name, ids in market.participants.items()},
         account_owners=market.accounts.owners,
         day=market.day,
+        keeps_day_orders=market.keeps_day_orders,
+        lasting_orders=list(market.lasting_orders),
+        moved_prices=market.moved_prices,
         remembered_orders=market.remembered_orders,
         id_aging=market.id_aging.state,
         stall_timeout_ns=market.stall_timeout_ns,
@@ -329,6 +341,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         protection_bps=instrument.protection_bps,
         has_symmetric_fees=instrument.has_symmetric_fees,
         band=msgspec.UNSET if band == BandSnapshot() else band,
+        earlier_ticks=[(at, pack_amount(tick)) for at, tick in instrument.reference.earlier_ticks] or msgspec.UNSET,
+        departures=instrument.reference.departures or msgspec.UNSET,
     )
 
 
@@ -341,7 +355,8 @@ def _snapshot_confirmation(reference: ReferencePrice) -> int | None:
 def _restore_prices(instrument: TradedInstrument, state: InstrumentSnapshot, saved: BandSnapshot) -> None:
     reference, band = instrument.reference, instrument.band
     reference.last_trade_price, reference.start = state.last_trade_price, state.prices_start
-    reference.operator_price = state.reference_price
+    reference.operator_price, reference.departures = state.reference_price, state.departures or 0
+    reference.earlier_ticks = [(position, int(tick)) for position, tick in state.earlier_ticks or ()]
     if saved.confirmation is _AWAITED:
         reference.confirmation = Confirmation.AWAITED
     elif saved.confirmation != _NOT_NEEDED:

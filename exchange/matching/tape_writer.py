@@ -70,6 +70,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderStatus,
     OrderTriggered,
     PositionSettled,
@@ -322,6 +323,11 @@ class TapeWriter:
         """Write an OrderRestricted for a live order that a refused cancel/replace has just reduced."""
         fields = self._order_fields(order, order.leaves)
         self._append(OrderRestricted(*fields, display=_find_display(order), ends_event=True))
+
+    def write_retreated(self, order: Order) -> None:
+        """Write an OrderRetreated for a live order that a waiting cancel/replace has just changed."""
+        fields = self._order_fields(order, order.leaves)
+        self._append(OrderRetreated(*fields, display=_find_display(order), ends_event=True))
 
     def end_entry(self, order: Order) -> None:
         """End the tape event of an incoming order that stays live, and state what the order displays.

@@ -9,15 +9,17 @@ from exchange.runtime.times import UtcNs
 
 
 class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
-    """Tracks the end of the trading day. `next_end` is None if no day end is set.
+    """Tracks the end of the trading day. `next_end` is None if no order ends with the day.
 
-    The other fields are those of the DayRule in force.
+    `time_of_day`, `zone` and `carried` are those of the DayRule in force.
     """
 
     time_of_day: int | None = None
     next_end: UtcNs | None = None
     zone: ZoneOffsets = UTC
     carried: tuple[int, UtcNs] | None = None
+    has_default_end: bool | msgspec.UnsetType = msgspec.UNSET
+    """Whether orders end at midnight if no day end is set. Old snapshots lack this, so it is unset instead of false."""
 
     def set(self, record: CalendarSet, now: UtcNs) -> None:
         """Apply a calendar record sequenced at `now`.
@@ -26,6 +28,12 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         expire, and the new calendar must not extend them.
         """
         self.time_of_day, self.zone, self.carried = self._rule.apply(record, now)
+        if self.next_end is None or now < self.next_end:
+            self._schedule(now)
+
+    def set_default_end(self, has_default_end: bool, now: UtcNs) -> None:
+        """Say whether orders end at midnight if no day end is set. As in `set`, an end that has passed stays due."""
+        self.has_default_end = has_default_end or msgspec.UNSET
         if self.next_end is None or now < self.next_end:
             self._schedule(now)
 
@@ -59,4 +67,4 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
         return DayRule(self.time_of_day, self.zone, self.carried)
 
     def _schedule(self, now: UtcNs) -> None:
-        self.next_end = None if self.time_of_day is None else self.find_end(now)
+        self.next_end = self.find_end(now) if self.time_of_day is not None or self.has_default_end else None

@@ -232,3 +232,6 @@ class Kind(IntEnum):
 
     BAND_SET = 420
     BAND_CHANGED = 421
+
+    LAST_PRICE_MOVED = 430
+    ORDER_RETREATED = 431

@@ -21,6 +21,7 @@ from exchange.records.trading.trade_tape import (
     OrderReport,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderTriggered,
     ReplaceRejected,
     ScriptedMessage,
@@ -40,6 +41,7 @@ OrderEvent = (
     | OrderReduced
     | OrderCapped
     | OrderRestricted
+    | OrderRetreated
     | OrderRejected
     | CancelRejected
     | ReplaceRejected

@@ -28,6 +28,7 @@ from exchange.records.trading.trade_tape import (
     OrderReport,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderStatus,
     OrderTriggered,
     ReplaceRejected,
@@ -107,13 +108,15 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 
-# ExecRestatementReason(378): 1 is GT Renewal, without a corporate action, and 5 is Partial Decline of OrderQty.
+# ExecRestatementReason(378): 1 is GT Renewal, without a corporate action. 5 is Partial Decline of OrderQty, and 8
+# is Market Option. 3, Repricing of Order, would fail an engine that validates with our published dictionaries.
 _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
     OrderRestated: "378=1\x01",
     OrderTriggered: "636=Y\x01378=99\x0158=TRIGGERED: a trade reached the stop price\x01",
     OrderReduced: "378=5\x0158=SELF_TRADE: decremented instead of trading with an order of its owner\x01",
     OrderCapped: "378=5\x0158=NOTIONAL_TOO_LARGE: lowered to the position that is left to close\x01",
     OrderRestricted: "378=5\x0158=REPLACE_REFUSED: lowered to the quantity of the refused replace\x01",
+    OrderRetreated: "378=8\x0158=REPLACE_WAITS: took the stricter terms of a replace that waits for funds\x01",
 }
 """ExecRestatementReason(378) and any further fields for each kind of restatement, which has ExecType(150)=D."""
 
@@ -132,7 +135,7 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     CancelRejected: ORDER_CANCEL_REQUEST,
     ReplaceRejected: ORDER_CANCEL_REPLACE_REQUEST,
 }
-_RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped, OrderRestricted)
+_RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped, OrderRestricted, OrderRetreated)
 _REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, *_RESTATEMENTS)
 _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, OrderExpired, OrderStatus))
 """The report types whose fields a sandbox's step can override. A set lookup is faster than `isinstance`."""

@@ -163,7 +163,7 @@ _RESTING_TIMES_IN_FORCE = SupportedValues(
 class _Listing:
     """A symbol's partition, and the parsers of its prices and quantities."""
 
-    def __init__(self, partition: str, symbol: bytes, state: VenueState) -> None:
+    def __init__(self, partition: str, symbol: bytes, state: VenueState, has_ledger: bool) -> None:
         self.partition = partition
         self.symbol = symbol.decode("latin-1")
         latest = state.last_settings[self.symbol]
@@ -173,9 +173,13 @@ class _Listing:
         self.ticks = UnitParser(tick_mantissa, tick_decimals, PRICE_REJECTIONS)
         self.lots = UnitParser(lot_mantissa, lot_decimals, QUANTITY_REJECTIONS)
         self.option_values = ValueParser(latest.units, self.lots)
-        pair = _CURRENCY_PAIR.fullmatch(symbol)
-        self.base_currency = pair[1] if pair else b""
-        """The base currency, such as EUR for the symbol EUR/USD. Empty if the symbol is not a currency pair."""
+        self.currencies: tuple[bytes, ...] = ()
+        """The allowed values of Currency(15), the usual one first. Without a ledger, only a pair has known ones."""
+        if pair := _CURRENCY_PAIR.fullmatch(symbol):
+            # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
+            self.currencies = (pair[1],)
+        elif has_ledger:  # a pair can also have a symbol such as BTC-USD
+            self.currencies = latest.quote_asset.encode(), latest.base_asset.encode()
 
 
 class RequestConverter:
@@ -188,8 +192,9 @@ class RequestConverter:
     order of the reject precedence (docs/reference/rules.md).
     """
 
-    def __init__(self, references: Mapping[str, ReferenceView]) -> None:
+    def __init__(self, references: Mapping[str, ReferenceView], has_ledger: bool = False) -> None:
         self._references = references
+        self._has_ledger = has_ledger
         self._listings: dict[bytes, _Listing] = {}
 
     def forget_listings(self) -> None:
@@ -371,7 +376,7 @@ class RequestConverter:
             # TimeInForce absent means day (FIX 4.4 vol. 3, TimeInForce).
             times_in_force = _ON_CLOSE_TIMES_IN_FORCE if fields[Tag.ORD_TYPE] in _ON_CLOSE_TYPES else _TIMES_IN_FORCE
             time_in_force = times_in_force[fields.get(Tag.TIME_IN_FORCE, b"0")]
-            if unsupported or order_type != _LIMIT or (listing.base_currency and Tag.CURRENCY in fields):
+            if unsupported or order_type != _LIMIT or (listing.currencies and Tag.CURRENCY in fields):
                 _check_supported(fields, listing, order_type in _PRICED_TYPES, unsupported)
             instructions = None if is_plain else parse_instructions(fields)
             price = listing.ticks[fields.get(Tag.PRICE)] if order_type in _PRICED_TYPES else None
@@ -492,7 +497,7 @@ class RequestConverter:
         if not known:
             return None
         partition = max(known, key=lambda each: _rank_listing(known[each], name))
-        return self._listings.setdefault(symbol, _Listing(partition, symbol, known[partition]))
+        return self._listings.setdefault(symbol, _Listing(partition, symbol, known[partition], self._has_ledger))
 
     def _require_listing(self, symbol: bytes) -> _Listing:
         if listing := self._find_listing(symbol):
@@ -651,16 +656,15 @@ def _check_supported(fields: Fields, listing: _Listing, is_priced: bool, unsuppo
     That is either the field that `unsupported` describes, or a Price(44) that the order type does not allow, or a
     Currency(15) that the instrument does not allow.
     """
-    base = listing.base_currency
+    currencies = listing.currencies
     if unsupported:
         explanation = unsupported
     elif not is_priced and Tag.PRICE in fields and not ZERO.fullmatch(fields[Tag.PRICE]):
         kind, remedy = (b"stop", b"stop-limit") if fields[Tag.ORD_TYPE] == b"3" else (b"market", b"limit")
         price = fields[Tag.PRICE][:MAX_ECHO_BYTES]
         explanation = b"Price(44)=%b on a %b order; omit it or send a %b order" % (price, kind, remedy)
-    elif base and fields.get(Tag.CURRENCY, base) != base:
-        # For a currency pair, Currency(15) is the currency of OrderQty(38) (FIX 4.4 vol. 7, Foreign Exchange).
-        explanation = b"Currency(15)=%b; omit it or send %b" % (fields[Tag.CURRENCY][:MAX_ECHO_BYTES], base)
+    elif currencies and Tag.CURRENCY in fields and fields[Tag.CURRENCY] not in currencies:
+        explanation = b"Currency(15)=%b; omit it or send %b" % (fields[Tag.CURRENCY][:MAX_ECHO_BYTES], currencies[0])
     else:
         return
     raise InvalidTermError(RejectReason.UNSUPPORTED_TERM, explanation=explanation)

@@ -18,7 +18,7 @@ from exchange.records.authors import Author, Origin
 from exchange.records.tables import InvalidKeysError
 from exchange.records.trading.clock import BASE_TICK_MS
 from exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Token
-from exchange.records.trading.reference_data import RefdataRecord
+from exchange.records.trading.reference_data import KEEPS_DAY_ORDERS, RefdataRecord
 from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.remedies import format_command
@@ -49,6 +49,8 @@ def select_decoder_limits(venue: Venue) -> dict[str, int]:
     """Return the `[limits]` that the venue's decoders receive as records."""
     matcher = venue.limits.select(MatcherLimits)
     limits = asdict(matcher) if venue.symbol_partitions else {}
+    if venue.keeps_day_orders:
+        limits[KEEPS_DAY_ORDERS] = 1
     if venue.has_ledger:
         limits |= asdict(venue.limits.select(LedgerLimits))
         # Holds expire at the same rate whatever the tick interval.

@@ -285,7 +285,8 @@ async def add_participant(
     max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
     max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
     self_trade_prevention: Annotated[
-        str | None, typer.Option(help="cancel_newest, cancel_oldest, cancel_both or decrement. Default: the venue's.")
+        str | None,
+        typer.Option(help="cancel_newest, cancel_oldest, cancel_both, decrement or off. Default: the venue's."),
     ] = None,
     options: _Assignments = None,
     confirm: Confirm = False,

@@ -63,7 +63,7 @@ def game(
     directory = _prepare_directory(data_dir, loaded, new)
     venue = load_venue(directory.config, port_base, host or _choose_host(proxy), plain_tcp=True)
     name = socket.gethostname().lower()
-    venue = replace(venue, refuses_demo_credentials=True, http_hosts=(name, f"{name}.local"))
+    venue = replace(venue, refuses_demo_credentials=True, keeps_day_orders=True, http_hosts=(name, f"{name}.local"))
     # Not through `load_venue`, which would open a public port. A game has only one port.
     venue = replace(venue, public_url=proxy.public_url, trusted_proxies=proxy.trusted_proxies)
     warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)

@@ -40,8 +40,9 @@ id = "VENUE_ID"
 comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 require_credit_check = true             # every member trades only with its funds and its credit lines
+self_trade_prevention = "cancel_newest" # no member trades with itself
 # layout = "single"                     # for a laptop; or "low-latency"; "parallel" for many cores; default "standard"
-# day_end = "17:00"                     # when Day orders expire
+# day_end = "17:00"                     # when Day orders expire; the default is midnight
 # time_zone = "America/New_York"
 
 # The assets add the ledger, which books every trade.
@@ -56,20 +57,21 @@ scale = 8
 
 [instrument_defaults]                   # for every instrument that states no other value, however it is added
 price_protection = "5%"                 # how far a market order trades from the last price, or a stop from its own
+price_band = "5"                        # percent around the last price; a trade beyond it waits for an auction
+volatility_auction_s = 60               # the length of that auction, in which a mistyped order can be canceled
 
 [[instrument]]
 symbol = "BTC/USD"
 tick = "0.01"                           # the price step, in USD
 lot = "0.0001"                          # the quantity step, in BTC
 largest_order = "100"                   # in BTC
-# price_band = "5"                      # percent around the last price; without it, a mistyped price trades
 # reference_price = "60000"             # the band measures from this until the first trade
-# volatility_auction_s = 60             # accept prices beyond the band, which then trade only in an auction
 
 [[participant]]
 name = "ACME"
 opening_balances = { USD = 10_000_000, BTC = 100 }  # deposited once; remove them before a start with real funds
 # credit_lines = { BTC = 5 }            # lets it sell short
+# self_trade_prevention = "off"         # for a broker, whose customers may trade with each other
 
 [[participant]]
 name = "BOLT"

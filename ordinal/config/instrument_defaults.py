@@ -22,13 +22,21 @@ def select_defaults(
     `stated` has the keys in the table of `new`. An explicit null there removes the value that `old` has, and gets no
     default.
     """
-    fits = {"fee_basis": new.max_price is not None, "min_settlement_delay_s": new.cash_settled}
-    return {
+    # A band in percent does not suit a contract with a `max_price`, whose price can double from 0.02 on little news.
+    fits = {
+        "fee_basis": new.max_price is not None,
+        "min_settlement_delay_s": new.cash_settled,
+        "price_band": new.max_price is None,
+    }
+    selected = {
         key: value
         for key, value in msgspec.to_builtins(defaults).items()
         if getattr(new, key) is None and fits.get(key, True)
         if old is None or (getattr(old, key) is not None and key not in stated)
     }
+    if new.price_band is None and "price_band" not in selected:
+        selected.pop("volatility_auction_s", None)
+    return selected
 
 
 def add_defaults(instrument: Instrument, selected: Mapping[str, object]) -> Instrument:

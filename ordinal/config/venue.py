@@ -105,6 +105,8 @@ class Venue:
     trusted_proxies: tuple[str, ...] = ()
     accept_clock: bool | None = None
     """Whether venue time follows every step of the system clock. None if the file has no such key, which means no."""
+    keeps_day_orders: bool = False
+    """Whether Day orders outlast midnight, which must not disturb a game or a test. Only their code sets this."""
     message_log: bool = True
     require_credit_check: bool = False
     self_trade_prevention: str | None = None

@@ -96,7 +96,7 @@ def write_config(directory: Path, is_exposed: bool) -> Venue:
     stored = _NAME.search(config.read_text(errors="replace")) if has_log else None
     write_private_file(config, _CONFIG % (create_suffix() if stored is None else stored[1]))
     write_private_file(default_credentials_file(config), _CREDENTIALS)
-    return replace(load_venue(config), http_hosts=(ANY_HOST,) if is_exposed else ())
+    return replace(load_venue(config), keeps_day_orders=True, http_hosts=(ANY_HOST,) if is_exposed else ())
 
 
 def declare_entities(venue: Venue, entities: Entities) -> Venue:

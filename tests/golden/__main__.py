@@ -20,7 +20,7 @@ from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.limit_programs import limit_program
 from tests.laws.partitions import SequencedPartition
-from tests.laws.price_programs import price_program, retreat_program
+from tests.laws.price_programs import defaults_program, price_program, retreat_program
 from tests.laws.programs import (
     aging_program,
     amendment_program,
@@ -70,6 +70,7 @@ def generate_inputs() -> Inputs:
         "limits": limit_program(SEED, 12),
         "prices": price_program(SEED, 40),
         "retreats": retreat_program(SEED, 40),
+        "defaults": defaults_program(SEED, 40),
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
         "safe-mode": rulebook_program(RULEBOOK_SEED, 180),

@@ -40,6 +40,8 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-prices": ("prices", partial(Matcher, "sym-1")),
     "matcher-retreats": ("retreats", partial(Matcher, "sym-1")),
     "marketdata-retreats": ("retreats", partial(MarketDataDecoder, "sym-1")),
+    "matcher-defaults": ("defaults", partial(Matcher, "sym-1")),
+    "marketdata-defaults": ("defaults", partial(MarketDataDecoder, "sym-1")),
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-order-costs": ("order-costs", partial(Matcher, "sym-1")),

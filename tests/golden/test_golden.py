@@ -31,7 +31,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.POSITION_REPORTED, Kind.POSITION_SETTLED}
     output_kinds |= {Kind.TERMS_SET, Kind.OPEN_INTEREST_COUNTED, Kind.TERMS_CHANGED, Kind.OPEN_INTEREST_CHANGED}
     output_kinds |= {Kind.MARK_CHANGED, Kind.NEWS_DELIVERED, Kind.HALT_EXPLAINED, Kind.INSTRUMENT_MOVED}
-    output_kinds |= {Kind.BAND_SET, Kind.BAND_CHANGED}
+    output_kinds |= {Kind.BAND_SET, Kind.BAND_CHANGED, Kind.ORDER_RETREATED}
     output_kinds |= {Kind.TRADE_AMENDED, Kind.FILL_AMENDED, Kind.TRADE_BUSTED, Kind.TRADE_CORRECTED}
     assert output_kinds - {decode_record(payload).kind for payload in payloads} == set()  # new inputs may cover more
 

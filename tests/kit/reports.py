@@ -20,6 +20,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderStatus,
     OrderTriggered,
     ReplaceRejected,
@@ -140,6 +141,7 @@ TRIGGERED = OrderTriggered(*astuple(RESTATED))
 REDUCED = OrderReduced(*astuple(RESTATED))
 CAPPED = OrderCapped(*astuple(RESTATED))
 RESTRICTED = OrderRestricted(*astuple(RESTATED))
+RETREATED = OrderRetreated(*astuple(RESTATED))
 AUCTION_FILL = amend(FILL, liquidity=Liquidity.AUCTION)
 REBATED_FILL = amend(FILL, fee=Fee(-2, 2, "USD", -100_000))
 STATUS = OrderStatus(
@@ -170,7 +172,7 @@ STATUS_UNKNOWN = StatusUnknown(
 REPORTS = [
     ACCEPTED, MARKET, REJECTED, TOO_LARGE, FILL, LAST_FILL, CANCELED, BY_ANOTHER, CANCEL_REJECTED, UNKNOWN,
     REPLACED, amend(REPLACED, requester=BY_CL2), EXPIRED, RESTATED, STATUS, STATUS_UNKNOWN, REPLACE_REJECTED,
-    MASS_CANCELED, LISTED, amend(UNKNOWN, orig_cl_ord_id=""), REBATED_FILL, RESTRICTED,
+    MASS_CANCELED, LISTED, amend(UNKNOWN, orig_cl_ord_id=""), REBATED_FILL, RESTRICTED, RETREATED,
     *(amend(UNSOLICITED, reason=reason) for reason in UNSOLICITED_REASONS),
     *(amend(STATUS, ord_status=state) for state in (0, 1, 2, 4, 10, 12)),
     *(amend(REPLACE_REJECTED, reject_reason=reject_reason) for reject_reason in RejectReason),

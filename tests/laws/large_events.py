@@ -232,6 +232,11 @@ def prevent_self_trades(venue: ControlledVenue, size: int) -> Event:
     return lambda: venue.order(_HOUSE, BUY, PRICE + size, self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
 
 
+def prevent_self_trades_in_call(venue: ControlledVenue, size: int) -> Event:
+    venue.set_phase(TradingPhase.OPENING_AUCTION)
+    return prevent_self_trades(venue, size)
+
+
 def cascade_stops(venue: ControlledVenue, size: int) -> Event:
     for number, name in venue.take_turns(size // 2):
         venue.order(_HOUSE, BUY, PRICE - number - 1)
@@ -292,6 +297,7 @@ LARGE_EVENTS: dict[str, Scenario] = {
     "sweep": sweep,
     "icebergs": sweep_icebergs,
     "self-trade prevention": prevent_self_trades,
+    "self-trade prevention in a call": prevent_self_trades_in_call,
     "stops": cascade_stops,
     "expiry": expire,
     "disconnect": disconnect,
@@ -329,6 +335,19 @@ def order_past_own_orders(venue: ControlledVenue, size: int) -> Event:
     return event
 
 
+def quote_in_call(venue: ControlledVenue, size: int) -> Event:
+    """Bid in an auction, with self-trade prevention, below many of the member's own offers."""
+    venue.set_phase(TradingPhase.OPENING_AUCTION)
+    for number in range(size):
+        venue.order(_HOUSE, SELL, PRICE + 1 + number)
+
+    def event() -> None:
+        venue.order(_HOUSE, BUY, PRICE, self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
+
+    event()  # the first builds indexes
+    return event
+
+
 def cancel_among_instruments(venue: ControlledVenue, size: int) -> Event:
     for number in range(size):
         venue.change_instrument(f"S{number}")
@@ -342,6 +361,7 @@ SMALL_EVENTS: dict[str, Scenario] = {
     "order": _on_book(lambda venue: venue.order("M0", SELL, PRICE)),
     "order and tick in a call": order_in_call,
     "order past own orders": order_past_own_orders,
+    "quote in a call": quote_in_call,
     "mass cancel without orders": cancel_among_instruments,
     "tick": _on_book(ControlledVenue.tick),
     "halt": _on_book(lambda venue: venue.put("operator", InstrumentHalted("ALFA", "jane", "test"))),

@@ -30,6 +30,11 @@ class SequencedPartition:
         if rules > Rules.RELEASE_1_0:  # which has no such record
             self.put("refdata", encode(rules_set(rules)))
 
+    @property
+    def rules(self) -> Rules:
+        """The rules that apply now."""
+        return self._matcher._market.rules
+
     def put(self, stream: str, payload: bytes) -> None:
         """Sequence one payload and its outputs."""
         record = self._append(stream, payload)

@@ -1,20 +1,25 @@
-"""Generates the refused replaces and mistyped prices that the rules of releases 1.4, 1.5 and 2.0 treat differently."""
+"""Generates the refused replaces and mistyped prices that the rules of releases 1.4 to 2.1 treat differently."""
 
 import random
 from collections.abc import Callable
 
+from exchange.records.amounts import pack_amount, to_exact
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Record
+from exchange.records.trading.moved_orders import LastPriceMoved
 from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import (
     OrderOptions,
     OrderType,
 )
 from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted
 from exchange.records.trading.rules import Rules
+from exchange.runtime.times import DAY_NS
 from tests.kit.records import (
     UNITS,
     cancel_order,
+    grant_budget,
     instrument_set,
     new_order,
     participant_set,
@@ -38,6 +43,11 @@ def price_program(seed: int, length: int) -> list[Record]:
 def retreat_program(seed: int, length: int) -> list[Record]:
     """Return a symbol partition in which quotes retreat in a fast market, half of them before an upgrade to 2.0."""
     return _repeat_across_upgrade(_retreat, Rules.RELEASE_1_5, Rules.RELEASE_2_0, seed, length)
+
+
+def defaults_program(seed: int, length: int) -> list[Record]:
+    """Return a symbol partition with the cases that release 2.1 corrects, half of them before an upgrade to it."""
+    return _repeat_across_upgrade(_rely_on_defaults, Rules.RELEASE_2_0, Rules.RELEASE_2_1, seed, length)
 
 
 def _repeat_across_upgrade(script: _Script, old: Rules, new: Rules, seed: int, length: int) -> list[Record]:
@@ -127,3 +137,41 @@ def _retreat(partition: SequencedPartition, member: str, symbol: str, lots: int)
 
     put("operator", InstrumentHalted(symbol, "jane", ""))
     move("auction+", lots, 105)
+
+
+def _rely_on_defaults(partition: SequencedPartition, member: str, symbol: str, lots: int) -> None:
+    orders, nickel = f"orders/{member}/{member}-1", (5, 2, 1, 0)
+
+    def put(stream: str, record: Payload) -> None:
+        partition.put(stream, encode(record))
+
+    def enter(name: str, side: int, price: int) -> None:
+        put(orders, new_order(name, side, quantity=lots, price=price, symbol=symbol, units=nickel))
+
+    def list_in_nickels() -> None:
+        put("refdata", instrument_set(symbol, nickel, price_band_bps=500))
+        put("operator", phase_set(TradingPhase.REOPENING_AUCTION, symbol=symbol))
+
+    put("refdata", instrument_set(symbol, UNITS, price_band_bps=500))
+    put("refdata", participant_set(member))
+    for side in (BUY, SELL):
+        put(orders, new_order(f"first-{side}", side, quantity=lots, price=102, symbol=symbol))
+    list_in_nickels()
+    enter("mistyped", SELL, 1)
+    put("refdata", InstrumentDelisted(symbol, moved_to="sym-2"))
+    if partition.rules.keeps_last_price:
+        prices = {"price": pack_amount(to_exact(99, 2)), "reference_price": None, "awaits_trade": False}
+        put("moved-orders", LastPriceMoved(symbol, departures=2, assets=(symbol, "USD"), **prices))
+    list_in_nickels()
+
+    put("refdata", participant_set(member, self_trade_prevention="cancel_oldest"))
+    enter("offer", SELL, 20)
+    enter("bid", BUY, 20)
+    put("operator", phase_set(TradingPhase.CONTINUOUS, symbol=symbol))
+
+    enter("quote", BUY, 20)
+    put("refdata", participant_set(member, credit_check=True))
+    put("credit", grant_budget(member, amount=pack_amount(to_exact(2 * lots, 0)), request=len(partition.records)))
+    put(orders, replace_order("more", orig_cl_ord_id="quote", symbol=symbol, quantity=999, price=19, units=nickel))
+    partition.skipped_ns += DAY_NS
+    partition.put("clock", b"")

@@ -82,7 +82,7 @@ from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.limit_programs import limit_program
 from tests.laws.partitions import FIVE_MINUTES, SequencedPartition, corrupt, request_on
-from tests.laws.price_programs import price_program, retreat_program
+from tests.laws.price_programs import defaults_program, price_program, retreat_program
 from tests.laws.script_programs import script_program
 
 _BETA_UNITS = (5, 1, 1, 0)
@@ -530,6 +530,7 @@ CASES = (
     Case("matcher", lambda: Matcher("sym-1"), price_program),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), price_program),
     Case("matcher", lambda: Matcher("sym-1"), retreat_program),
+    Case("matcher", lambda: Matcher("sym-1"), defaults_program),
     # The log of an upgraded venue starts under the first rules.
     Case("matcher", lambda: Matcher("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),

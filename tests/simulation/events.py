@@ -101,7 +101,7 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield from (
                     "fee" if fee > 0 else "rebate" for fee in map(read_fee, (record.maker, record.taker)) if fee
                 )
-            case tape.OrderTriggered() | tape.OrderExpired() | tape.OrderRestricted():
+            case tape.OrderTriggered() | tape.OrderExpired() | tape.OrderRestricted() | tape.OrderRetreated():
                 yield type(record).__name__
             case tape.TradeAmended() if record.symbol == CONTRACT:
                 yield f"amendment {'after' if phases.get(CONTRACT) == 'DELISTED' else 'before'} a settlement"
@@ -113,6 +113,10 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "cancel for a new description"
             case tape.OrderCanceled(reason=tape.CancelReason.REPLACE_REFUSED):
                 yield "cancel for a refused replace"
+            case tape.OrderCanceled(reason=tape.CancelReason.SELF_TRADE) if "AUCTION" in phases.get(
+                record.attributes.symbol, ""
+            ):
+                yield "self-trade prevented in an auction"
             case tape.OrderReplaced() if record.attributes.symbol in evidence.max_prices:
                 yield "collateralized replace"
             case tape.TermsSet() if record.terms.announced_price is not None:

@@ -50,6 +50,7 @@ _SETTLEMENT_PRICES = ("0", "9.99375", "10.5", "60")
 _MAX_PRICES = ("10.10", "20", "130")
 """Members trade at 10.00, so with the first a buyer's price and fee can exceed it. Colluders trade at up to 120.00."""
 _MAX_NOTIONALS = (None, None, None, "50.10", "100")
+_PREVENTION_MODES = (*[None] * 7, "off", "cancel_oldest", "cancel_newest")
 COLLATERAL_PROBABILITY = 0.75
 """The share of the runs with terms in which contracts are collateralized."""
 
@@ -73,6 +74,7 @@ def draw_terms(rng: random.Random, venue: Venue) -> Venue:
             each,
             credit_check=each.credit_check or rng.random() < (0.95 if contracts else 0.3),
             max_notional=rng.choice(_MAX_NOTIONALS),
+            self_trade_prevention=rng.choice(_PREVENTION_MODES),
             opening_balances={QUOTE: rng.choice(("0.01", "300"))},
             **_draw_lines(rng, [it for it in symbols if it not in contracts]) | _draw_overrides(rng, symbols),
         )

@@ -60,6 +60,8 @@ EVENTS = (
 )  # fmt: skip
 RARE_EVENTS = (
     "OrderRestricted",
+    "OrderRetreated",
+    "self-trade prevented in an auction",
     "order restricted for a state or a limit",
     "post-only order in an auction",
     "checked stop buy",

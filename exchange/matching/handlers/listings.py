@@ -12,7 +12,7 @@ from exchange.matching.tape_writer import TapeWriter
 from exchange.records.codec import try_decode
 from exchange.records.trading import moved_orders
 from exchange.records.trading.entities import Instrument, parse_decimal
-from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, LastPriceMoved, PositionsMoved
 from exchange.records.trading.order_entry import NO_ORDER
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import (
@@ -108,6 +108,8 @@ class ListingHandler:
         if instrument.phase is not TradingPhase.DELISTED:
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_MOVED if record.moved_to else CancelReason.DELISTED)
             instrument.enter_phase(TradingPhase.DELISTED)
+            if self._market.rules.keeps_last_price:
+                instrument.reference.departures += 1
             self._tape.write_phase(instrument)
             self._market.announced.pop(record.symbol, None)
             self._phases.follow_terms(instrument)
@@ -121,7 +123,7 @@ class ListingHandler:
                 self._publish_open_interest(instrument)
 
     def on_moved_orders(self, payload: bytes) -> None:
-        """Take over the ClOrdIDs or the net positions of an instrument that moves to this partition.
+        """Take over the ClOrdIDs, the net positions or the last price of an instrument that moves to this partition.
 
         Reject the record if it is malformed, if it has the ClOrdIDs of an unknown participant, or if it has net
         positions while this matcher tracks none.
@@ -140,8 +142,20 @@ class ListingHandler:
             ids.adopt(record.orders, MOVED_ORDER)
             ids.adopt(record.others, NO_ORDER)
             market.id_aging.pause(record.participant)
+        elif isinstance(record, LastPriceMoved):
+            self._on_moved_price(record)
         else:
             self._tape.write_input_rejected(moved_orders.STREAM)
+
+    def _on_moved_price(self, record: LastPriceMoved) -> None:
+        held = self._market.moved_prices.get(record.symbol)
+        if held is not None and held.departures > record.departures:
+            return
+        self._market.moved_prices[record.symbol] = record
+        # The record is sent again after a bust or a correction in the old partition.
+        instrument = self._market.instruments.get(record.symbol)
+        if instrument is not None and record != held:
+            self._market.restate_last_trade(instrument)
 
     def _set_terms(self, instrument: TradedInstrument, terms: Terms) -> None:
         """Set an instrument's terms, including any announced result, and publish them if they have changed.
@@ -169,8 +183,7 @@ class ListingHandler:
         rules = self._market.rules
         instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None, rules)
         self._market.add_instrument(instrument)
-        instrument.clear_prices(self._tape.cause)
-        instrument.apply_listing(listing, self._tape.cause)
+        self._apply_anew(instrument, listing, is_first=delisted is None)
         if delisted is not None or halted:
             instrument.enter_phase(TradingPhase.HALTED)
             self._tape.write_listing(instrument, listing)
@@ -180,20 +193,39 @@ class ListingHandler:
 
     def _change(self, instrument: TradedInstrument, listing: Instrument) -> None:
         terms = instrument.units, instrument.base_asset, instrument.quote_asset, instrument.max_price
-        if terms != (listing.units, listing.base_asset, listing.quote_asset, listing.max_price_ticks):
+        starts_anew = terms != (listing.units, listing.base_asset, listing.quote_asset, listing.max_price_ticks)
+        if starts_anew:
             if instrument.phase is not TradingPhase.HALTED:
                 instrument.enter_phase(TradingPhase.HALTED)
                 self._tape.write_phase(instrument)
             self._cancel_orders(instrument, CancelReason.INSTRUMENT_CHANGED)
-            instrument.clear_prices(self._tape.cause)
         is_reworded = listing.cash_settled and listing.description != instrument.terms.description
         if is_reworded and self._market.rules.rewording_cancels_orders:
             self._cancel_orders(instrument, CancelReason.DESCRIPTION_CHANGED)
         is_affected = self._market.credit and instrument.fee_rates != listing.fee_rates
-        instrument.apply_listing(listing, self._tape.cause)
+        if starts_anew:
+            self._apply_anew(instrument, listing, is_first=False)
+        else:
+            instrument.apply_listing(listing, self._tape.cause)
         if is_affected:
             self._credit.reprice(instrument.orders())
         self._tape.write_listing(instrument, listing)
+
+    def _apply_anew(self, instrument: TradedInstrument, listing: Instrument, is_first: bool) -> None:
+        """Apply a listing to an empty book. The prices stay, unless the listing has other assets."""
+        market, position = self._market, self._tape.cause
+        moved, assets = market.moved_prices.get(listing.symbol), (listing.base_asset, listing.quote_asset)
+        has_moved = moved is not None and moved.departures > instrument.reference.departures
+        if moved is not None and has_moved:
+            adopted = moved if moved.assets == assets else structs.replace(moved, reference_price=None)
+            instrument.adopt_prices(adopted, listing.units, position)
+        elif is_first or instrument.assets != assets or not market.rules.keeps_last_price:
+            instrument.clear_prices(position)
+        else:
+            instrument.keep_prices(listing.units, position)
+        instrument.apply_listing(listing, position)
+        if market.rules.keeps_last_price and (has_moved or not is_first):
+            market.restate_last_trade(instrument)
 
     def _cancel_orders(self, instrument: TradedInstrument, reason: CancelReason) -> None:
         for order in list(instrument.orders()):

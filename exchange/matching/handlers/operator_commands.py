@@ -217,8 +217,7 @@ class AmendmentHandler:
         # and recomputing between them could request funds that are not needed.
         for half in (trade.maker, trade.taker):
             self._credit.follow_position(half.participant, trade.symbol)
-        cause, last_price = self._market.trades.find_last_price(trade.symbol) or (0, None)
-        self._market.instruments[trade.symbol].restate_last_trade(cause, last_price)
+        self._market.restate_last_trade(self._market.instruments[trade.symbol])
 
     def _amend_order(
         self, half: TradeHalf, removed: int, notional_change: int, scripted_status: OrdStatus | None

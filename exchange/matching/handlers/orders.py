@@ -43,6 +43,7 @@ from exchange.matching.quotas import ORDER_RECORDS, Work
 from exchange.matching.refused_replaces import count_allowed_lots
 from exchange.matching.tape_writer import TapeWriter
 from exchange.matching.volatility import note_replace
+from exchange.matching.waiting_replaces import retreat
 from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.trading.credit import BlockOrders
 from exchange.records.trading.order_entry import (
@@ -208,8 +209,12 @@ class OrderHandler:
             obstacle = self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
         if obstacle is MUST_WAIT:
             assert target is not None
+            may_retreat = parked is None and self._market.rules.waiting_replace_retreats
+            may_retreat = may_retreat and self._is_valid_change(source, request, target)
             parked = parked or self._build_parked(source, request, target.order.position)
             obstacle = self._credit.park(source.participant, parked)
+            if obstacle is None and may_retreat:
+                retreat(self._market, self._live, self._tape, target.order, request)
         if obstacle is not None:
             self._reject_change(source, request, target, obstacle, parked)
 
@@ -367,6 +372,17 @@ class OrderHandler:
                 self._stops.run(instrument)
         return obstacle
 
+    def _is_valid_change(self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder) -> bool:
+        """Return whether a cancel/replace identifies a live order, and is valid in itself.
+
+        One that waits behind an earlier request for its order has had none of these checks yet.
+        """
+        assert source.ids is not None
+        if not target.matches(request.symbol, request.side) or not _could_change(source.ids, request, target.order):
+            return False
+        is_current = request.units == self._market.instruments[request.symbol].units
+        return is_current and self._is_valid_in_itself(request, target)
+
     def _build_parked(
         self, source: OrderSource, request: NewOrder | ReplaceOrder, order_position: int
     ) -> ParkedRequest:
@@ -479,6 +495,9 @@ class OrderHandler:
             return False
         # A replace that is also invalid in itself must leave its order unchanged. Some rejects, such as that for safe
         # mode, are decided before the replace's price, quantity and options are validated, so validate them now.
+        return self._is_valid_in_itself(terms, target)
+
+    def _is_valid_in_itself(self, terms: ReplaceOrder, target: ResolvedOrder) -> bool:
         instrument, terms = self._market.instruments[terms.symbol], _drop_repeats(terms, target.order.attributes)
         fault = self._validate_replace(terms, target)
         if fault is not None and REJECT_CATEGORIES[fault.reason] is RejectCategory.REQUEST:

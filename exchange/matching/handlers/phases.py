@@ -204,10 +204,7 @@ class PhaseHandler:
         if phase is TradingPhase.CLOSING_AUCTION:
             while (order := waiting.at_the_close.first()) is not None:
                 if self._live.cap(order, count_excess(self._market, order)):
-                    waiting.at_the_close.remove(order)
-                    self._live.place(instrument, order)
-                    self._market.recount(order)
-                    self._tape.end_entry(order)
+                    self._executor.join_closing_auction(instrument, order)
         if phase is TradingPhase.CONTINUOUS:
             # Stop-limit orders that were triggered in the auction skipped the band check. Cancel those that still rest
             # at extreme prices.

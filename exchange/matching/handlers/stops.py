@@ -156,9 +156,11 @@ def _is_checked_by_band(instrument: TradedInstrument) -> bool:
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:
     """Return whether executing a stop may involve a search of the book for self-trades.
 
-    Only an order with self-trade prevention needs that search. It is made before a FOK or MinQty order trades, and
-    before an order starts a volatility auction.
+    Only an order with self-trade prevention needs that search. It is made before a FOK or MinQty order trades. Without
+    the rule `prevents_self_trades_in_auctions`, it is also made before an order starts a volatility auction.
     """
     may_interrupt = instrument.volatility_auction_s is not None and instrument.phase is _CONTINUOUS
-    looks_ahead = find_minimum(order.attributes) > 0 or may_interrupt
+    looks_ahead = find_minimum(order.attributes) > 0 or (
+        may_interrupt and not market.rules.prevents_self_trades_in_auctions
+    )
     return looks_ahead and find_prevention(order.participant, order.attributes, market.self_trade_modes) is not None

@@ -18,6 +18,8 @@ from msgspec import Meta, structs
 
 from exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
 from exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
+from exchange.records.trading.additions import Since
+from exchange.records.trading.rules import Rules
 from exchange.runtime.patterns import matching
 from exchange.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
@@ -141,6 +143,7 @@ _CompId = Annotated[str, matching(f"{_NAME}(@{_NAME})?", "1 to 32 of A-Z a-z 0-9
 """A CompID. Only the session of a member token has the form `TOKEN@MONITOR` (see `name_token_session`)."""
 _Owner = Annotated[str, matching(_NAME, "the name of a participant")]
 _Seconds = Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400")]
+_AuctionLength = Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")]
 _Delay = Annotated[int, Meta(ge=0, le=MAX_SETTLEMENT_DELAY_S, description=f"seconds, 0 to {MAX_SETTLEMENT_DELAY_S}")]
 
 FeeBasis = Literal["value", "symmetric"]
@@ -189,7 +192,7 @@ class Instrument(Table, frozen=True, kw_only=True):
     quote: Symbol | None = None
     price_protection: _Protection | None = None
     reference_price: DecimalText | None = None
-    volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
+    volatility_auction_s: _AuctionLength | None = None
     min_notional: _Notional | None = None
     maker_fee: _Rate | None = None
     taker_fee: _Rate | None = None
@@ -320,6 +323,7 @@ class InstrumentDefaults(Table, frozen=True, kw_only=True):
     """The config's `[instrument_defaults]`: values for the keys that are omitted when an instrument is added.
 
     `min_settlement_delay_s` applies only to contracts, and `fee_basis` only to contracts with a `max_price`.
+    `price_band` applies only without a `max_price`, and `volatility_auction_s` only with a band.
     """
 
     price_protection: _Protection | None = None
@@ -328,9 +332,11 @@ class InstrumentDefaults(Table, frozen=True, kw_only=True):
     fee_basis: FeeBasis | None = None
     max_position: Quantity | None = None
     min_settlement_delay_s: _Delay | None = None
+    price_band: Annotated[_Percent, Since(Rules.RELEASE_2_1)] | None = None
+    volatility_auction_s: Annotated[_AuctionLength, Since(Rules.RELEASE_2_1)] | None = None
 
     def find_problems(self) -> Iterator[Problem]:
-        for key in ("price_protection", "max_position"):
+        for key in ("price_protection", "max_position", "price_band"):
             if (value := getattr(self, key)) is not None and not _parse_mantissa(value.removesuffix("%")):
                 yield Problem(key, "zero; allowed: a value above zero")
 
@@ -347,6 +353,10 @@ class Asset(Table, frozen=True, kw_only=True):
 
 SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"]
 """A mode of self-trade prevention as the operator writes it: the name of a SelfTradeMode, in lower case."""
+_PreventionOrOff = Annotated[
+    Literal[SelfTradePrevention, "off"], Since(Rules.RELEASE_2_1, only=lambda mode: mode == "off")
+]
+"""A participant's mode. "off" exempts it from the venue's default, as a broker needs."""
 
 
 class ParticipantLimits(NamedTuple):
@@ -370,7 +380,7 @@ class Participant(Table, frozen=True, kw_only=True):
     credit_lines: _Amounts = {}
     opening_balances: _Amounts = {}
     leaderboard: bool = False
-    self_trade_prevention: SelfTradePrevention | None = None
+    self_trade_prevention: _PreventionOrOff | None = None
     display_name: _DisplayName | None = None
 
     def find_problems(self) -> Iterator[Problem]:
@@ -514,7 +524,7 @@ class TradingHours(Table, frozen=True, kw_only=True):
 class Calendar(Table, frozen=True, kw_only=True):
     """The venue's days: when they end, when sequence numbers are reset, and when trading takes place.
 
-    Without `day_end`, the trade date changes at midnight and Day orders never expire. Without `schedule`, trading is
+    Without `day_end`, the trade date changes and Day orders expire at midnight. Without `schedule`, trading is
     continuous.
     """
 

@@ -1,8 +1,8 @@
 """Records of a symbol partition's `moved-orders` stream: the history of an instrument that moves to this partition.
 
 The operator service writes them before it lists the instrument here. The matcher needs the old ClOrdIDs to detect
-duplicates, because a member may resend an order after the move. The matcher also needs the old net positions, because
-the checks of a new order depend on them.
+duplicates, because a member may resend an order after the move. The matcher also needs the old net positions and the
+last price, because the checks of a new order depend on them.
 
 Unlike `refdata`, the stream is subject to retention.
 """
@@ -50,7 +50,25 @@ class PositionsMoved(Payload, frozen=True, tag=Kind.POSITIONS_MOVED.value):
     is_complete: bool = True
 
 
-MovedRecord = ClOrdIdsMoved | PositionsMoved
+class LastPriceMoved(Payload, frozen=True, tag=Kind.LAST_PRICE_MOVED.value):
+    """The prices with which `symbol` has left another partition, as exact amounts: integers in units of 10**-36.
+
+    `price` is that of the last trade that stands, or nil. `reference_price` is the operator's, or nil, and
+    `awaits_trade` says whether that still takes precedence. `assets` are the base and the quote asset.
+
+    `departures` counts how often the instrument had left any partition by then. The record with the highest count
+    applies, and of several such records, the latest.
+    """
+
+    symbol: str
+    departures: int
+    assets: tuple[str, str]
+    price: WideAmount | None
+    reference_price: WideAmount | None
+    awaits_trade: bool
+
+
+MovedRecord = ClOrdIdsMoved | PositionsMoved | LastPriceMoved
 
 decode_moved_orders: Callable[[bytes], MovedRecord] = msgspec.msgpack.Decoder(MovedRecord).decode
 """Decode and validate a record of the stream. Raises one of DECODE_ERRORS if it is malformed."""

@@ -57,6 +57,9 @@ RECORDS_PER_S = "records_per_s"
 TICK_INTERVAL_MS = "tick_interval_ms"
 """The name of the LimitSet that tells decoders how much time one clock tick stands for."""
 
+KEEPS_DAY_ORDERS = "keeps_day_orders"
+"""The name of the LimitSet with which a game or a sandbox keeps its Day orders past midnight. No config can set it."""
+
 CONFIG = Origin.CONFIG.value
 """The `who` of the records that the venue publishes from its config when it starts."""
 

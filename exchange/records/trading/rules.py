@@ -278,6 +278,29 @@ class RuleHistory:
     publishes_band = RuleChange("2.0")
     """The price band and an auction's end time are published. Before, the tape had no record of them."""
 
+    # Release 2.1
+
+    day_orders_end_at_midnight = RuleChange("2.1")
+    """Without `day_end`, Day orders expire at midnight, except those that were live when this rule took effect.
+
+    Before, they never expired.
+    """
+    keeps_last_price = RuleChange("2.1")
+    """The last trade price survives a new tick size or lot size, a move to another partition, and a delisting.
+
+    Before, each of these made the matcher forget it.
+    """
+    waiting_replace_retreats = RuleChange("2.1")
+    """If a cancel/replace must wait for funds, its stricter limit and its lower quantity apply at once.
+
+    Before, the order could trade on its old terms until the wait ended.
+    """
+    prevents_self_trades_in_auctions = RuleChange("2.1")
+    """Self-trade prevention applies to an order that joins an auction, and to every order of its group that it crosses.
+
+    Before, it applied only to the order that started a volatility auction, and to the orders that it would then reach.
+    """
+
 
 class Rules(RuleHistory, IntEnum):
     """The values of the LimitSet named `rules`. Each includes the changes of the earlier ones."""

@@ -376,6 +376,13 @@ class OrderRestricted(OrderChange, frozen=True, tag=Kind.ORDER_RESTRICTED.value)
     """An order was reduced to the quantity that a refused replace asked for. It keeps its ClOrdID and time priority."""
 
 
+class OrderRetreated(OrderChange, frozen=True, tag=Kind.ORDER_RETREATED.value):
+    """An order has taken the stricter limit or the lower quantity of a replace that waits for funds.
+
+    It keeps its ClOrdID. With a new limit, it loses its time priority.
+    """
+
+
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
     """An order joins the book, and displays `quantity` lots. This record ends the event.
 
@@ -612,6 +619,7 @@ ReportPayload = (
     | OrderReduced
     | OrderCapped
     | OrderRestricted
+    | OrderRetreated
     | OrderStatus
     | StatusUnknown
     | OrderListed

@@ -58,6 +58,8 @@ def check_participant(state: VenueState, new: Participant) -> None:
         raise _forbid(key, "change a participant")
     if not new.credit_check:
         raise _forbid(f"{key}.credit_check", "turn it off")
+    if new.self_trade_prevention == "off":
+        raise _forbid(f"{key}.self_trade_prevention", "turn it off")
     if (new.max_open_orders or 0) > find_open_order_limit(state):
         raise _forbid(f"{key}.max_open_orders", f"exceed the venue's limit of {find_open_order_limit(state)}")
     if privilege := next(_list_privileges(new), None):

@@ -93,6 +93,8 @@ def find_open_order_limit(state: VenueState) -> int:
 
 _DEFAULTED: Mapping[str, _IsLooser] = {
     "price_protection": _is_raised,
+    "price_band": _is_raised,
+    "volatility_auction_s": _is_lowered,
     "max_position": _is_raised,
     "min_settlement_delay_s": _is_lowered,
     "maker_fee": _is_lowered,
@@ -103,9 +105,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
     Instrument: {
         **_DEFAULTED,
         "largest_order": _is_raised,
-        "price_band": _is_raised,
         "reference_price": _is_changed,  # any change moves the price band, perhaps to an old price
-        "volatility_auction_s": _is_lowered,
         "min_notional": _is_lowered,
         "closes_at": _is_later,
     },
@@ -113,7 +113,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
     Participant: {
         "credit_check": _is_removed,
         "max_notional": _is_raised,
-        "self_trade_prevention": _is_removed,
+        "self_trade_prevention": lambda old, new: old not in (None, "off") and new in (None, "off"),
     },
     Session: {
         "committed": _is_lowered,

@@ -1,7 +1,7 @@
-"""Copies an instrument's used ClOrdIDs and net positions to its new partition.
+"""Copies an instrument's used ClOrdIDs, net positions and last price to its new partition.
 
 Each partition detects duplicate ClOrdIDs on its own. The new one must get them before it lists the instrument, or a
-resent order could execute twice. It needs the net positions to check new orders against them.
+resent order could execute twice. It needs the net positions and the last price to check new orders against them.
 """
 
 from collections.abc import Iterable
@@ -23,7 +23,7 @@ async def carry_instruments(
     target: str,
     has_cl_ord_ids: bool,
 ) -> None:
-    """Copy the net positions in some instruments from the partitions `sources` to `target`, and wait until durable.
+    """Copy some instruments' net positions and last prices from `sources` to `target`, and wait until durable.
 
     With `has_cl_ord_ids`, the used ClOrdIDs are copied too. Call this after the sources have delisted an instrument,
     and before `target` lists it. `target` must already have all participants.

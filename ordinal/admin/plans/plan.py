@@ -37,6 +37,7 @@ from exchange.records.trading.entities import (
 )
 from exchange.records.trading.reference_data import (
     CONFIG,
+    KEEPS_DAY_ORDERS,
     REMEMBERED_TRADES,
     AccountSet,
     AssetSet,
@@ -70,7 +71,7 @@ from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"
 _NEED_HALT = ("partition", "tick", "lot")
-_MATCHER_LIMITS = frozenset((RULES, *(each.name for each in fields(MatcherLimits))))
+_MATCHER_LIMITS = frozenset((RULES, KEEPS_DAY_ORDERS, *(each.name for each in fields(MatcherLimits))))
 _LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fields(LedgerLimits))))
 
 

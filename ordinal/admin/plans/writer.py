@@ -236,10 +236,10 @@ class VenueWriter:
         return published
 
     async def carry_positions(self, peer: OperatorPeer, source: str, only: str | None) -> None:
-        """Copy the net positions again for the instruments that have moved away from the partition `source`.
+        """Copy the net positions and last prices again for the instruments that have left the partition `source`.
 
-        A bust or a correction in the old partition changes those positions. `only` is the symbol of the trade, if that
-        is known. This needs no claim.
+        A bust or a correction in the old partition changes them. `only` is the symbol of the trade, if that is known.
+        This needs no claim.
         """
         left, listed = (await self.folds[source].update(peer)).delisted, (await self.log.update(peer)).instruments
         by_target: dict[str, list[str]] = {}

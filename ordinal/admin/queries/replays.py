@@ -229,7 +229,7 @@ class ListNews(Struct, frozen=True):
 
 
 class ExportInstruments(Struct, frozen=True):
-    """Reads the net positions, and optionally the ClOrdIDs, of instruments that a partition has delisted.
+    """Reads the net positions, the last price and optionally the ClOrdIDs of a partition's delisted instruments.
 
     The matcher's state is taken at the partition position `end`.
     """
@@ -245,6 +245,8 @@ class ExportInstruments(Struct, frozen=True):
         payloads: list[bytes] = []
         for symbol in self.symbols:
             payloads += _encode_positions(matcher, symbol)
+            if (last_price := matcher.export_last_price(symbol)) is not None:
+                payloads.append(encode(last_price))
             if self.has_cl_ord_ids:
                 payloads += encode_cl_ord_ids(matcher, symbol)
         return payloads

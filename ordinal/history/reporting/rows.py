@@ -31,6 +31,7 @@ from exchange.records.trading.trade_tape import (
     OrderReport,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderTriggered,
     Report,
     RequestRejected,
@@ -62,6 +63,7 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     OrderReduced: ("REDUCED", None),
     OrderCapped: ("REDUCED", None),
     OrderRestricted: ("REDUCED", None),
+    OrderRetreated: ("REDUCED", None),
     OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
     OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
 }

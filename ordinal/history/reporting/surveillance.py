@@ -28,6 +28,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestricted,
+    OrderRetreated,
     Trade,
     TradeAmended,
 )
@@ -84,7 +85,14 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
                 self_trades.append(build_trade_row(event, record))
         elif isinstance(
             record,
-            OrderAccepted | OrderReplaced | OrderReduced | OrderCapped | OrderRestricted | OrderCanceled | OrderExpired,
+            OrderAccepted
+            | OrderReplaced
+            | OrderReduced
+            | OrderCapped
+            | OrderRestricted
+            | OrderRetreated
+            | OrderCanceled
+            | OrderExpired,
         ):
             reports = (record,)
         for report in reports:

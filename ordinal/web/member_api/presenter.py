@@ -59,6 +59,7 @@ _EVENTS: Mapping[type, EventKind] = {
     tape.OrderReduced: "reduced",
     tape.OrderCapped: "reduced",
     tape.OrderRestricted: "reduced",
+    tape.OrderRetreated: "reduced",
     tape.CancelRejected: "cancel_rejected",
     tape.ReplaceRejected: "replace_rejected",
     user_stream.Fill: "fill",

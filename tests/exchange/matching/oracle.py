@@ -25,7 +25,7 @@ from exchange.records.trading.credit import (
     RevokeBudget,
 )
 from exchange.records.trading.entities import Participant, parse_decimal
-from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, LastPriceMoved, PositionsMoved
 from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
@@ -87,6 +87,7 @@ from exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderStatus,
     PositionSettled,
     ReplaceRejected,
@@ -111,6 +112,7 @@ from tests.exchange.matching.oracle_books import (
     EXPIRED,
     GOOD_TILL_CANCEL,
     GOOD_TILL_DATE,
+    LIMIT,
     MARKET,
     MARKET_TO_LIMIT,
     NO_TERMS,
@@ -120,6 +122,7 @@ from tests.exchange.matching.oracle_books import (
     STOP,
     STOP_LIMIT,
     UNSOLICITED,
+    MovedTrade,
     Place,
     SlowInstrument,
     SlowOrder,
@@ -129,8 +132,9 @@ from tests.exchange.matching.oracle_books import (
     first_time_at,
     sign,
     state_entry_ends,
+    to_ticks,
 )
-from tests.exchange.matching.oracle_credit import MAX_WAIT, MUST_WAIT, SlowAccount
+from tests.exchange.matching.oracle_credit import EXACT, MAX_WAIT, MUST_WAIT, SlowAccount
 from tests.exchange.matching.oracle_limits import largest_peak
 from tests.exchange.matching.oracle_trading import has_reached
 
@@ -196,6 +200,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         super().__init__()
         self.kill_switches: list[tuple[KillScope, str]] = []
         self.announced: set[str] = set()
+        self.arrivals: dict[str, LastPriceMoved] = {}
+        """The prices with which the next listing of a symbol arrives from another partition."""
         self.sender = "", ""
         """The participant and session of the current request."""
         self.zone = ZoneOffsets("UTC")
@@ -221,6 +227,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def apply(self, position: int, event_time: int, now: int, stream: str, request: Any) -> list[Any]:
         """Apply one input and return its tape records, except the budget reports."""
         self.position, self.event_time, self.now = position, event_time, now
+        self.days_ended_until = self.days_ended_until or now
         self.trade_number = self.stops_executed = self.refills = 0
         due = self.apply_deadlines() if stream.startswith("orders/") else []
         tape = assign_ordinals(state_entry_ends(self.add_late_acks(due + self.dispatch(stream, request))))
@@ -251,6 +258,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return self.set_safe_mode(request.active)
         if isinstance(request, ClOrdIdsMoved):
             self.on_moved_ids(request)
+            return []
+        if isinstance(request, LastPriceMoved):
+            self.arrivals[request.symbol] = request
             return []
         if isinstance(request, PositionsMoved):
             self.on_moved_positions(request)
@@ -345,22 +355,41 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if is_listed and (old.units, old.options.base_asset, old.options.quote_asset) == (new.units, *assets):
             new = replace(old, max_order_qty=listing.max_order_qty, options=listing, held_band=None)
             new.band_trades = old.band_trades if old.options.price_band_bps else []
-            if listing.reference_ticks not in (None, old.options.reference_ticks):
-                new.reference_trades, new.band_trades = [], []
-                self.reached["new reference price"] += bool(old.trades)
-            elif listing.reference_ticks is None:
-                new.reference_trades = list(old.trades)
+            self.follow_reference_price(new, old.options.reference_price)
             if listing.cash_settled and listing.description != old.options.description:
                 tape = self.cancel_all(symbol, CancelReason.DESCRIPTION_CHANGED)
-        elif is_listed:
-            tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
-            tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
+        else:
+            if is_listed:
+                tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
+                tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
+            self.carry_prices(old, new)
         new.changed_at = self.position
         self.instruments[symbol], new.has_ended = new, is_listed and old.has_ended
         if is_listed and old.options.fee_rates != listing.fee_rates:
             self.estimate_again(self.all_live(symbol))
         settings = listing.units, listing.max_order_qty, listing.price_band_bps
         return [*tape, ListingChanged(*self.head(), symbol, new.phase, *settings, *assets, listing.min_value)]
+
+    def follow_reference_price(self, new: SlowInstrument, old_price: str | Fraction | None) -> None:
+        if new.options.reference_ticks is None:
+            new.reference_trades = list(new.trades)
+        elif old_price is None or new.options.reference_ticks != to_ticks(Fraction(old_price), new.units):
+            new.reference_trades, new.band_trades = [], []
+            self.reached["new reference price"] += bool(new.trades)
+
+    def carry_prices(self, old: SlowInstrument | None, new: SlowInstrument) -> None:
+        """Give an instrument with new units, or one that is listed again, the trades that it has had in its assets."""
+        assets = new.options.base_asset, new.options.quote_asset
+        if moved := self.arrivals.pop(new.symbol, None):
+            if moved.assets == assets:
+                new.trades = [MovedTrade(Fraction(int(moved.price), EXACT))] if moved.price else []
+                new.reference_trades = [] if moved.awaits_trade else list(new.trades)
+                self.follow_reference_price(new, moved.reference_price and Fraction(int(moved.reference_price), EXACT))
+                self.reached["last price moves in"] += bool(new.trades)
+        elif old is not None and (old.options.base_asset, old.options.quote_asset) == assets:
+            new.trades, new.reference_trades = old.trades, old.reference_trades
+            self.follow_reference_price(new, old.options.reference_price)
+            self.reached["last price in a new tick"] += new.last_price != old.last_price
 
     def is_over(self, symbol: str | None, time: int) -> bool:
         """Return whether a listed instrument may not trade at a time."""
@@ -439,7 +468,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def day_ended_at(self) -> int | None:
         """Return the first end of day that has passed since the last expiry, or since `day_end` was set."""
-        if self.overdue_day_end is not None or self.day_end is None:
+        if self.overdue_day_end is not None:
             return self.overdue_day_end
         end = next(end for _, end in self.list_day_ends(self.days_ended_until) if end > self.days_ended_until)
         return end if end <= self.now else None
@@ -485,10 +514,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.terms.expire_date:
             day = next(date for date, day_end in self.list_day_ends(end) if day_end > end)
             return order.terms.expire_date < int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
-        return order.time_in_force != GOOD_TILL_CANCEL and self.day_end is not None and self.today()[1] <= end
+        return order.time_in_force != GOOD_TILL_CANCEL and self.today()[1] <= end
 
     def last_auction_end(self, instrument: SlowInstrument) -> float:
-        ends = [instrument.options.closing_time, None if self.day_end is None else self.today()[1]]
+        ends = [instrument.options.closing_time, self.today()[1]]
         return min(filter(None, ends), default=float("inf")) - 2 * self.tick_interval_ms * 10**6
 
     def expire(self, order: SlowOrder) -> OrderExpired:
@@ -503,7 +532,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             for order in orders
             if order.time_in_force not in (GOOD_TILL_CANCEL, GOOD_TILL_DATE) or self.has_expired(order)
         ]
-        carried = [order for order in orders if order.leaves and order.place != Place.PARKED]
+        carried = [
+            order for order in orders if order.leaves and order.place != Place.PARKED and self.day_end is not None
+        ]
         return end_event(tape) + [OrderRestated(*self.report(order)) for order in carried]
 
     def find_kill_switch(self, participant: str, session: str) -> str | None:
@@ -813,7 +844,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         reject_reason = next(self.validate_request(participant, request), None)
         order = self.find_target(participant, request)
         if reject_reason == MUST_WAIT and self.park(participant, session, request, order.position):
-            return []
+            return [] if self.released else self.retreat(order, request)
         if reject_reason is not None:
             detail = self.detail(participant, request, reject_reason)
             return self.reject_request(participant, session, request, reject_reason, detail)
@@ -835,6 +866,35 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if not loses_priority:
             tape.append(self.end_entry(order))
         return tape + self.execute_stops(self.instruments[order.symbol])
+
+    def retreat(self, order: SlowOrder, request: ReplaceOrder) -> list[Any]:
+        """Apply the stricter limit and the lower total of a replace that has begun to wait."""
+        is_named = book_of(order) == book_of(request) and self.identifies(request, order)
+        if not is_named or request.units != order.units or self.is_wrong_in_itself(request, order):
+            return []
+        price = request.price if order.order_type in (LIMIT, MARKET_TO_LIMIT) else None
+
+        def bind(terms: Any) -> dict[str, int]:
+            """Return the terms that the replace overrules."""
+            is_larger = None not in (request.quantity, terms.quantity) and terms.quantity > request.quantity
+            is_bolder = None not in (price, terms.price) and sign(order.side) * (price - terms.price) > 0
+            return ({"quantity": request.quantity} if is_larger else {}) | ({"price": price} if is_bolder else {})
+
+        for parked in self.parked_of(order.participant)[:-1]:
+            if parked.order_position == order.position:
+                terms = getattr(parked.request, "attributes", parked.request)
+                bound = structs.replace(terms, **bind(terms))
+                self.reached["earlier request is bound"] += bound != terms
+                parked.request = bound if terms is parked.request else structs.replace(parked.request, attributes=bound)
+        if order.place == Place.PARKED or not (changes := bind(order)):
+            return []
+        if changes.get("quantity", order.quantity) <= order.cum_qty:
+            return self.cancel_each([order], CancelReason.REPLACE_REFUSED)
+        vars(order).update(changes, was_replaced=True)
+        if "price" in changes:
+            self.move(order, order.place)
+            order.peak = order.terms.max_floor
+        return [OrderRetreated(*self.report(order), display=order.display, ends_event=True)]
 
     def loses_priority(self, order: SlowOrder, new: SlowOrder) -> bool:
         if new.leaves == 0:
@@ -1202,7 +1262,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         new, named = self.draft_replacement(order, request), find_new_terms(request, order)
         if may_have_expired:
             named = structs.replace(named, expire_time=0, expire_date=0)
-        if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
+        if new.terms.min_qty and order.order_type not in (STOP, STOP_LIMIT):
             yield RejectReason.UNSUPPORTED_TERM
         yield from validate_combination(new, named, self.now, self.trade_date)
         yield from self.validate_max_price(new)
@@ -1361,8 +1421,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.terms.expire_date:
             date = (datetime.strptime(str(order.terms.expire_date), "%Y%m%d") - datetime(1970, 1, 1)).days
             today, end = self.today()  # a changed `day_end` may not apply to it
-            return end if date == today else self.end_of(date)
-        lasts = self.day_end is None or order.time_in_force in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
+            return 0 if date < today else end if date == today else self.end_of(date)
+        lasts = order.time_in_force in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
         return float("inf") if lasts else self.today()[1]
 
     def refuse_earlier_replaces(self, order: SlowOrder) -> list[Any]:

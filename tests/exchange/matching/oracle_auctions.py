@@ -153,7 +153,7 @@ class SlowAuctions(SlowTrading):
         if phase == CLOSING_AUCTION:
             for order in sorted(self.live(instrument.symbol, Place.AWAITING_CLOSE), key=lambda order: order.priority):
                 tape += self.cap(order)
-                tape += self.rest(order) if order.leaves else []
+                tape += self.join_auction(order) if order.leaves else []
         if price is not None:
             self.trigger_stops(instrument, price)
         tape += self.cancel_stops_outside_band(instrument) + self.execute_stops(instrument)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from fractions import Fraction
 from itertools import pairwise
+from math import floor
 from typing import Any
 from unittest.mock import ANY
 
@@ -65,8 +66,8 @@ class SlowInstrument:
     max_order_qty: int
     options: Instrument
     phase: TradingPhase
-    trades: list[SlowTrade] = field(default_factory=list)
-    reference_trades: list[SlowTrade] = field(default_factory=list)
+    trades: list[SlowTrade | MovedTrade] = field(default_factory=list)
+    reference_trades: list[SlowTrade | MovedTrade] = field(default_factory=list)
     """The trades that have set the reference price since the operator last did."""
     band_trades: list[SlowTrade] = field(default_factory=list)
     """Those of them since the last halt, or the addition of the band."""
@@ -97,11 +98,11 @@ class SlowInstrument:
 
     @property
     def last_price(self) -> int | None:
-        return last_price_of(self.trades)
+        return to_ticks(last_price_of(self.trades), self.units)
 
     @property
     def reference_price(self) -> int | None:
-        return last_price_of(self.reference_trades) or self.options.reference_ticks
+        return to_ticks(last_price_of(self.reference_trades), self.units) or self.options.reference_ticks
 
     def band_of(self, widths: int) -> range | None:
         """Return the prices within a multiple of the ordinary distance from the reference price."""
@@ -137,15 +138,20 @@ class SlowInstrument:
         if last_price_of(self.reference_trades):
             counted = [trade]
         elif trade.record.is_auction or not is_far:
-            counted = [it for it in self.trades if it.record.cause == trade.record.cause]
+            counted = [it for it in self.trades if isinstance(it, SlowTrade) and it.record.cause == trade.record.cause]
         else:
             counted = []
         self.reference_trades += counted
         self.band_trades += counted
 
 
-def last_price_of(trades: list[SlowTrade]) -> int | None:
-    return next((trade.price for trade in reversed(trades) if trade.lots), None)
+def last_price_of(trades: list[SlowTrade | MovedTrade]) -> Fraction | None:
+    return next((trade.exact_price for trade in reversed(trades) if trade.lots), None)
+
+
+def to_ticks(price: Fraction | None, units: Units) -> int | None:
+    """Return the nearest valid price."""
+    return price and min(max(1, floor(price / Fraction(units[0], 10 ** units[1]) + Fraction(1, 2))), 2**63 - 1)
 
 
 def is_through(band: range, side: int, price: int) -> bool:
@@ -291,6 +297,18 @@ class SlowTrade:
     @property
     def key(self) -> tuple[int, int]:
         return self.record.cause, self.record.number
+
+    @property
+    def exact_price(self) -> Fraction:
+        return Fraction(self.price * self.record.units[0], 10 ** self.record.units[1])
+
+
+@dataclass
+class MovedTrade:
+    """The last trade in the partition from which an instrument has come."""
+
+    exact_price: Fraction
+    lots: int = 1
 
 
 @dataclass

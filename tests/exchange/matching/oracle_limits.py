@@ -114,14 +114,18 @@ class SlowLimits(SlowBooks):
         mantissa, decimals = instrument.options.min_value or (0, 0)
         return bool(price) and value(order.units, price, largest_peak(order)) * 10**decimals < mantissa
 
+    def mode_of(self, participant: str) -> str | None:
+        name = self.limits[participant].self_trade_prevention
+        return None if name == "off" else name
+
     def prevention_of(self, order: SlowOrder) -> SelfTradeMode | None:
-        name = self.limits[order.participant].self_trade_prevention
+        name = self.mode_of(order.participant)
         if name is None and order.terms.self_trade_id is not None:
             name = "cancel_newest"
         return order.terms.self_trade_mode or (SelfTradeMode[name.upper()] if name else None)
 
     def is_own(self, taker: SlowOrder, maker: SlowOrder) -> bool:
-        ignores_ids = self.limits[taker.participant].self_trade_prevention is not None
+        ignores_ids = self.mode_of(taker.participant) is not None
         has_same_id = ignores_ids or taker.terms.self_trade_id in (None, maker.terms.self_trade_id)
         return maker.participant == taker.participant and has_same_id
 

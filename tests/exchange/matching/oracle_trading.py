@@ -23,6 +23,7 @@ from tests.exchange.matching.oracle_books import (
     Place,
     SlowInstrument,
     SlowOrder,
+    book_of,
     is_through,
     last_price_of,
     sign,
@@ -65,8 +66,29 @@ class SlowTrading(SlowCredit):
             self.move(order, Place.AWAITING_CLOSE)
             return [self.end_entry(order)]
         if instrument.phase != TradingPhase.CONTINUOUS:
-            return self.rest(order)
+            return self.join_auction(order)
         return self.execute(order)
+
+    def join_auction(self, order: SlowOrder) -> list[Any]:
+        tape = self.prevent_in_auction(order, order.limit)
+        return tape + (self.rest(order) if order.leaves else [])
+
+    def prevent_in_auction(self, order: SlowOrder, limit: int | None) -> list[Any]:
+        """Apply self-trade prevention to each order of its group that an order for an auction crosses."""
+        others = [
+            it for it in self.live(order.symbol, Place.BOOK, Place.AUCTION_QUEUE) if book_of(it) != book_of(order)
+        ]
+        crossed = [it for it in others if it.limit is None or order.accepts_price(it.limit, limit)]
+        crossed.sort(key=lambda it: (it.limit is not None, sign(it.side) * (it.limit or 0), it.position))
+        tape: list[Any] = []
+        for maker in crossed if self.prevention_of(order) else ():
+            if order.leaves and self.is_own(order, maker):
+                self.reached[f"prevention in an auction, after {order.place.name}"] += 1
+                if order.place == Place.AWAITING_CLOSE:
+                    self.estimate_again([order])
+                order.place = Place.INCOMING
+                tape += self.prevent(order, maker)
+        return tape
 
     def rest(self, order: SlowOrder, traded: int = 0) -> list[Any]:
         """Put an order at the back of its queue. `traded` is the quantity that it has just traded on entry."""
@@ -113,7 +135,7 @@ class SlowTrading(SlowCredit):
         can_join = not minimum and order.time_in_force != IMMEDIATE_OR_CANCEL
         if in_auction and not can_join:
             return [self.mark_canceled(order, UNSOLICITED, CancelReason.IMMEDIATE_REMAINDER)]
-        tape = [] if in_auction else self.match(order, bound, band)
+        tape = self.prevent_in_auction(order, bound) if in_auction else self.match(order, bound, band)
         if order.leaves and can_join and not in_auction and self.reachable(order, bound, None):
             tape += self.interrupt(order, bound)
         if order.leaves == 0:
@@ -159,13 +181,7 @@ class SlowTrading(SlowCredit):
         price, lots = (bound, order.leaves) if bound or self.is_collateralized(order) else (makers[0].price, 1)
         if self.is_limited_by_funds(order) and self.count_affordable(order, price) < lots:
             return [self.mark_canceled(order, UNSOLICITED, self.explain_unfunded(order))]
-        tape, ahead = [], 0
-        if self.prevention_of(order):
-            for maker in makers[:FILL_OR_KILL_ORDERS]:
-                if not self.is_own(order, maker):
-                    ahead += maker.leaves
-                elif ahead < order.leaves:
-                    tape += self.prevent(order, maker)
+        tape = self.prevent_in_auction(order, bound)
         if order.leaves:
             self.reached["cascade starts an auction"] += order.terms.stop_price > 0 and makers[
                 0
@@ -281,8 +297,7 @@ class SlowTrading(SlowCredit):
 
     def execute_stop(self, instrument: SlowInstrument, order: SlowOrder) -> list[Any]:
         has_minimum = order.time_in_force == FILL_OR_KILL or order.terms.min_qty
-        may_interrupt = instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS
-        self.stops_executed += 20 if (has_minimum or may_interrupt) and self.prevention_of(order) else 1
+        self.stops_executed += 20 if has_minimum and self.prevention_of(order) else 1
         tape = self.cap(order)
         if not order.leaves:
             return tape

@@ -15,7 +15,7 @@ from exchange.record_text import price_text, time_text
 from exchange.records.kinds import Kind
 from exchange.records.platform.epochs import EpochBegan
 from exchange.records.trading.credit import BlockOrders, RecallBudget
-from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, LastPriceMoved, PositionsMoved
 from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     CancelOnBehalf,
@@ -169,6 +169,8 @@ class RandomProgram:
             self.steps[self.plan_auction] = self.steps[self.plan_stop] = 6
         self.planned: list[Step] = []
         """Inputs that come next, with others in between."""
+        self.at_once: list[Step] = []
+        """Inputs that come next, with none in between."""
         self.fencing_token = self.instance_id = 1
         self.spread = choice.choice((2, 4, 8))
         self.first_price = choice.choice((100, 100, 10, 2**62))  # four lots at 2**62 exceed 64 bits
@@ -208,6 +210,8 @@ class RandomProgram:
     def step(self, position: int, now: int) -> Step:
         """Return the next input, to be sequenced at `position` and at `now` plus the step's delay."""
         self.position, self.now = position, now
+        if self.at_once:
+            return self.at_once.pop(0)
         if self.slow.instruments["ALFA"].halted and self.one_in(8):
             return 0, "operator", InstrumentResumed("ALFA", "jane", "")
         if self.slow.instruments["ALFA"].delisted and self.one_in(6):
@@ -690,7 +694,7 @@ class RandomProgram:
             keys["max_notional"] = self.choice.choice((None, "10", "10.05", "0.9", "500"))
             keys["max_open_orders"] = self.choice.choice((None, 1, 4, 10))
             modes = (None, None, "cancel_newest", "cancel_oldest", "cancel_both", "decrement")
-            keys["self_trade_prevention"] = self.choice.choice(modes)
+            keys["self_trade_prevention"] = self.choice.choice((*modes, "off"))
         if self.has_fees:
             for key in ("maker_fees", "taker_fees"):
                 keys[key] = {symbol: self.choice.choice(RATES) for symbol in ("*", "ALFA", "BETA") if self.one_in(3)}
@@ -855,12 +859,24 @@ class RandomProgram:
         return 0, "refdata", InstrumentSet(structs.replace(alfa.options, reference_price=text), False)
 
     def plan_in_fresh_book(self, steps: list[Step], **keys: Any) -> Step:
-        """Plan some steps after listing ALFA again, with a band of 3 % around 100 ticks."""
+        """Plan some steps after ALFA has come back from another partition, with a band of 3 % around 100 ticks."""
         if self.has_fees:
             keys |= {"maker_fee": "-1", "taker_fee": "10"}
         listing = instrument_set("ALFA", UNITS, LARGEST_ORDER, price_band_bps=300, reference_ticks=100, **keys)
         crux = participant_set("CRUX")
-        self.planned = [(0, "refdata", listing), (0, "refdata", crux), RESUME, *steps]
+        price = self.choice.choice((None, None, str(EXACT * 1004 // 1000)))
+        reference_price = self.choice.choice((None, str(EXACT)))
+        awaits_trade = reference_price is not None and self.one_in(2)
+        moved = LastPriceMoved(
+            "ALFA",
+            departures=1_000 * self.position,
+            assets=("ALFA", "USD"),
+            price=price,
+            reference_price=reference_price,
+            awaits_trade=awaits_trade,
+        )
+        self.at_once = [(0, "moved-orders", moved), (0, "refdata", listing)]
+        self.planned = [(0, "refdata", crux), RESUME, *steps]
         return 0, "refdata", InstrumentDelisted("ALFA")
 
     def limit_order(self, side: int, lots: int, price: int, stop_price: int = 0) -> Step:

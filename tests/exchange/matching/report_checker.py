@@ -27,6 +27,7 @@ from exchange.records.trading.trade_tape import (
     OrderReport,
     OrderRestated,
     OrderRestricted,
+    OrderRetreated,
     OrderTriggered,
     ReplaceRejected,
     StatusReport,
@@ -98,6 +99,8 @@ class ReportChecker:
                     self.apply_replace(record)
                 case OrderCanceled() | OrderExpired():
                     self.apply_terminal(record)
+                case OrderRetreated():
+                    self.apply_retreat(record)
                 case OrderRestated():
                     reported = self.live(record)
                     assert attributes_of(record) == reported.attributes
@@ -157,6 +160,16 @@ class ReportChecker:
             expected[5] = record.attributes.quantity
         reported.attributes = attributes_of(record)
         assert reported.attributes == tuple(expected)
+        assert (record.cum_qty, record.leaves_qty) == (reported.traded, reported.leaves)
+
+    def apply_retreat(self, record: OrderRetreated) -> None:
+        """Check that an order changes only its quantity and its limit, and gains no risk by either."""
+        reported, new = self.live(record), record.attributes
+        *identity, quantity, price, options = reported.attributes
+        assert reported.attributes != attributes_of(record) == (*identity, new.quantity, new.price, options)
+        assert reported.traded < new.quantity <= quantity
+        assert new.price == price or (new.price < price) == (new.side == 1)
+        reported.attributes = attributes_of(record)
         assert (record.cum_qty, record.leaves_qty) == (reported.traded, reported.leaves)
 
     def apply_amendment(self, record: TradeAmended) -> None:

@@ -227,14 +227,6 @@ def test_last_price_returns_to_a_trade_that_has_left_the_window_as_it_was_amende
     assert partition.cross_market_orders() == [101]
 
 
-def test_last_price_does_not_return_to_a_trade_in_other_units() -> None:
-    partition = Partition()
-    old = partition.trade(100)
-    partition.put("refdata", instrument_set("ALFA", (5, 1, 1, 0), 1_000))
-    partition.amend(old, "1.01")
-    assert partition.cross_market_orders() == []
-
-
 def test_band_follows_the_trades_that_stand_since_the_last_halt() -> None:
     partition = Partition()
     partition.set_band(500)

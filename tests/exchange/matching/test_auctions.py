@@ -97,6 +97,7 @@ def test_replace_cannot_add_a_minimum_that_the_uncross_would_ignore() -> None:
 
 def test_indicated_volume_can_exceed_64_bits() -> None:
     venue = Venue()
+    venue.set_time(0)
     venue.set_phase("OPENING_AUCTION")
     for number in range(10):
         venue.order(str(number), (BUY, SELL)[number % 2], 2**62, 1)
@@ -130,6 +131,7 @@ def test_opening_auction_of_the_operator_is_continued_by_the_schedule() -> None:
 def test_indication_is_published_again_after_a_bust_and_in_the_next_auction() -> None:
     venue = Venue(reference_ticks=101)
     venue.restarts = False
+    venue.set_time(0)
     venue.order("X", BUY, 1, 103)
     cause = venue.next_position
     venue.order("y", SELL, 1, 103)

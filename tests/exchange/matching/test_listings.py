@@ -16,17 +16,6 @@ def test_first_listing_can_start_halted() -> None:
     assert (listed.symbol, listed.phase.name) == ("BETA", "HALTED")
 
 
-def test_instrument_that_is_listed_again_is_halted_and_has_no_last_price() -> None:
-    venue = Venue(price_band_bps=500)
-    venue.order("A", BUY, 1, 100)
-    venue.order("b", SELL, 1, 100)
-    venue.send("refdata", InstrumentDelisted("ALFA"))
-    assert venue.send("refdata", instrument_set("ALFA", price_band_bps=500)) == ["ListingChanged"]
-    assert venue.order("C", BUY, 1, 100) == ["INSTRUMENT_HALTED"]
-    venue.set_phase("CONTINUOUS")
-    assert venue.order("D", BUY, 1, None, stop_price=90) == ["Accepted D"]
-
-
 def test_only_a_listed_instrument_can_be_delisted() -> None:
     venue = Venue()
     tape = [venue.send("refdata", InstrumentDelisted(symbol)) for symbol in ("BETA", "ALFA", "ALFA")]

@@ -52,6 +52,7 @@ KINDS = (
     *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
     Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
     Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED, Kind.ORDER_CAPPED, Kind.ORDER_RESTRICTED,
+    Kind.ORDER_RETREATED,
 )  # fmt: skip
 REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
@@ -82,6 +83,8 @@ EXPECTED_OUTCOMES = (
     "resting stop outside the band", "cascade starts an auction", "band waits for a tick", "band waits for funds",
     "auction price is moved", "extended auction", "extended close", "auction instead of a resumption",
     "extension ends", "extension cut short", "shortened extension", "no time for an extension",
+    "last price in a new tick", "last price moves in", "earlier request is bound",
+    *(f"prevention in an auction, after {place}" for place in ("INCOMING", "AWAITING_CLOSE")),
 )  # fmt: skip
 
 

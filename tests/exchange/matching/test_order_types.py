@@ -170,7 +170,8 @@ def test_stop_that_may_check_10000_orders_counts_as_20() -> None:
     [
         ({}, IOC, {"self_trade_id": "desk"}, 51),
         ({}, FOK, {}, 51),
-        ({"price_band_bps": 500, "volatility_auction_s": 60}, IOC, {"self_trade_id": "desk"}, 50),
+        ({"price_band_bps": 500, "volatility_auction_s": 60}, IOC, {"self_trade_id": "desk"}, 51),
+        ({}, FOK, {"self_trade_id": "desk"}, 50),
     ],
 )
 def test_stop_counts_as_20_only_if_prevention_can_check_ahead(

@@ -203,7 +203,7 @@ def test_replace_of_a_parked_order_follows_it(market: CreditMarket) -> None:
 
 
 def test_replace_of_an_order_that_is_then_rejected_is_rejected(market: CreditMarket) -> None:
-    market.replace("DUNE-1", "B", "A", BUY, 1, 1000)
+    market.replace("DUNE-1", "B", "A", BUY, 12, 1000)
     assert texts(market.refuse()) == ["INSUFFICIENT_CREDIT", "UNKNOWN_ORDER"]
 
 
@@ -214,10 +214,9 @@ def test_order_trades_on_its_old_terms_while_its_replace_waits(replacing: Credit
 
 
 def test_chain_of_replaces_executes_in_sequence(replacing: CreditMarket) -> None:
-    assert (
-        replacing.replace("DUNE-1", "C", "B", BUY, 1, 1000) + replacing.replace("DUNE-1", "D", "C", BUY, 2, 900) == []
-    )
-    assert texts(replacing.grant(1000)) == ["Replaced B", "Replaced C", "Replaced D"]
+    assert replacing.replace("DUNE-1", "C", "B", BUY, 12, 1000) == []
+    assert replacing.replace("DUNE-1", "D", "C", BUY, 13, 1000) == []
+    assert texts(replacing.grant(3000)) == ["Replaced B", "Replaced C", "Replaced D"]
 
 
 def test_reduction_of_another_order_does_not_wait() -> None:

@@ -10,6 +10,7 @@ from exchange.records.trading.order_entry import (
     SelfTradeMode,
 )
 from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import Venue, stream_of
 from tests.kit.records import mass_cancel, mass_status_request, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, LIMIT, SELL, outcomes
@@ -143,8 +144,9 @@ def test_fill_of_the_displayed_quantity_is_not_charged_as_a_refill() -> None:
     assert venue.order("c", BUY, 20, 100)[1:] == ["Trade A/c 1@100", "Trade A/c 19@100"]
 
 
-def test_search_for_own_orders_before_a_volatility_auction_is_bounded() -> None:
+def test_search_for_own_orders_before_a_volatility_auction_is_bounded_under_the_rules_of_2_0() -> None:
     venue = LimitedVenue(price_band_bps=10, volatility_auction_s=60)
+    venue.set_rules(Rules.RELEASE_2_0)
     venue.order("X", BUY, 1, 90)
     venue.order("y", SELL, 1, 90)
     venue.rest_offers(60)

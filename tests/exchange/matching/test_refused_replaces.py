@@ -383,7 +383,8 @@ def test_reduction_frees_the_reserved_funds() -> None:
 def test_replace_that_waits_too_long_for_funds_is_refused() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1_000)
-    assert market.put(ORDERS, build_replace(20, 900, side=BUY)) == []
+    replace = build_replace(20, 1_000, side=BUY, time_in_force=GTD, expire_time=market.now + 9 * SECOND_NS)
+    assert market.put(ORDERS, replace) == []
     market.time_offset += 5 * SECOND_NS
     assert texts(market.tick()) == ["CREDIT_UNAVAILABLE", "REPLACE_REFUSED A"]
 
@@ -391,13 +392,15 @@ def test_replace_that_waits_too_long_for_funds_is_refused() -> None:
 def test_replace_that_expires_while_it_waits_for_funds_cancels_its_order() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1_000)
-    replace = build_replace(20, 900, side=BUY, time_in_force=GTD, expire_time=market.now + SECOND_NS)
+    replace = build_replace(20, 1_000, side=BUY, time_in_force=GTD, expire_time=market.now + SECOND_NS)
     assert market.put(ORDERS, replace) == []
     market.time_offset += 2 * SECOND_NS
     assert texts(market.grant(10_000)) == ["INVALID_EXPIRY", "REPLACE_REFUSED A"]
 
 
-@pytest.mark.parametrize(("lots", "price", "reports"), [(10, 900, ["Replaced G"]), (11, 900, []), (9, 1_001, [])])
+@pytest.mark.parametrize(
+    ("lots", "price", "reports"), [(10, 900, ["Replaced G"]), (11, 900, ["Retreated A"]), (11, 1_000, [])]
+)
 def test_only_a_retreat_overtakes_orders_that_wait_for_funds(lots: int, price: int, reports: list[str]) -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1_000)
@@ -432,8 +435,9 @@ def test_order_that_waits_for_funds_is_canceled_instead_of_reduced() -> None:
     assert market.grant(10_000) == []
 
 
-def test_retreat_for_which_the_ledger_has_no_funds_cancels_the_order() -> None:
+def test_retreat_for_which_the_ledger_has_no_funds_cancels_the_order_under_the_rules_of_2_0() -> None:
     market = CreditMarket()
+    market.set_rules(Rules.RELEASE_2_0)
     market.enter("A", BUY, 10, 1_000)
     assert market.put(ORDERS, build_replace(20, 900, side=BUY)) == []
     assert texts(market.refuse()) == ["INSUFFICIENT_CREDIT", "REPLACE_REFUSED A"]
@@ -446,4 +450,5 @@ def test_halt_during_the_wait_for_funds_refuses_each_replace_in_turn() -> None:
     market.put(ORDERS, build_replace(20, 1_000, name="G1", side=BUY))
     market.put(ORDERS, build_replace(20, 900, name="G2", of="G1", side=BUY))
     market.put(*OBSTACLES["INSTRUMENT_HALTED"])
-    assert texts(market.grant(10_000)) == ["INSTRUMENT_HALTED", "INSTRUMENT_HALTED", "REPLACE_REFUSED A"]
+    assert texts(market.grant(10_000)) == ["INSTRUMENT_HALTED", "INSTRUMENT_HALTED"]
+    assert [(it.leaves, it.price) for it in market.matcher.instruments["ALFA"].orders()] == [(10, 900)]

@@ -14,6 +14,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.phases import UTC, Schedule
 from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, stream_of
 from tests.kit.records import (
     calendar_set,
@@ -237,22 +238,15 @@ def test_order_trades_within_the_band_behind_its_canceled_own_order() -> None:
         (SelfTradeMode.CANCEL_OLDEST, 2, ["SELF_TRADE B", STARTED, "displayed 2@111"]),
     ],
 )
-def test_prevention_covers_the_own_orders_that_the_uncross_would_reach(
+def test_rules_of_2_0_cover_only_the_own_orders_that_the_uncross_would_reach(
     mode: SelfTradeMode, quantity: int, outcome: list[str]
 ) -> None:
     venue = banded_venue()
+    venue.set_rules(Rules.RELEASE_2_0)
     venue.order("a", SELL, 1, 110)
     venue.order("B", SELL, 1, 111)
     assert venue.order("C", BUY, quantity, 111, self_trade_mode=mode)[1:] == outcome
     assert venue.cancel("C", BUY) == (["REQUESTED C"] if STARTED in outcome else ["ORDER_ENDED"])
-
-
-def test_decremented_order_spares_the_own_orders_that_it_no_longer_reaches() -> None:
-    venue = banded_venue()
-    for name, price in (("a", 110), ("B", 111), ("C", 111)):
-        venue.order(name, SELL, 1, price)
-    tape = venue.order("D", BUY, 2, 111, self_trade_mode=SelfTradeMode.DECREMENT)
-    assert tape == ["Accepted D", "SELF_TRADE B", "Reduced D", STARTED, "displayed 1@111"]
 
 
 @pytest.mark.parametrize(("side", "maker_side", "price"), [(BUY, SELL, 105), (SELL, BUY, 95)])
@@ -298,7 +292,8 @@ def test_participant_interrupts_trading_for_nothing_once_a_day(trick: str) -> No
         (17, 16, GTD, {"expire_date": 20250616}, False),
         (17, 16.5, GTD, {"expire_date": 20250617}, True),
         (17, 16.5, GTD, {"expire_time": at(18)}, True),
-        (None, 23.5, DAY, {}, True),
+        (None, 22.9, DAY, {}, True),
+        (None, 23.5, DAY, {}, False),
         (None, 23.5, GTD, {"expire_date": 20250616}, False),
     ],
 )

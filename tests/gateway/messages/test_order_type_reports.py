@@ -17,7 +17,7 @@ from gateway.messages.execution_report import render
 from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
 from tests.kit.records import amend
-from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, RESTRICTED, TOO_LARGE, TRIGGERED
+from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, RESTRICTED, RETREATED, TOO_LARGE, TRIGGERED
 from tests.kit.wire import NINE_O_CLOCK, framed, stamp, text
 
 OPTIONS = OrderOptions(
@@ -34,6 +34,7 @@ ORDERS = [
     *(amend(ACCEPTED, order_type=int(a), time_in_force=int(b)) for a, b in product(OrderType, TimeInForce)),
     *(amend(report, options=OPTIONS) for report in (ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED)),
     RESTRICTED,
+    RETREATED,
 ]
 
 

@@ -488,3 +488,20 @@ KINDS = {
     "G": (Kind.REPLACE_ORDER, Kind.INVALID_REPLACE),
     "H": (Kind.STATUS_REQUEST,),
 }
+
+
+@pytest.mark.parametrize(
+    ("has_ledger", "symbol", "currency", "detail"),
+    [
+        (True, "ALFA", "JPY", "Currency(15)=JPY; omit it or send USD"),
+        (True, "ALFA", "USD", None),
+        (False, "ALFA", "JPY", None),
+        (True, "EUR/USD", "USD", "Currency(15)=USD; omit it or send EUR"),
+        (True, "EUR/USD", "EUR", None),
+    ],
+)
+@pytest.mark.parametrize("msg_type", ["D", "G"])
+def test_venue_with_a_ledger_rejects_another_currency(msg_type, has_ledger, symbol, currency, detail):
+    entry = RequestConverter({"sym-1": Reference(**{symbol: (1, 2, 1, 0)})}, has_ledger)
+    _, record = convert(msg_type, FIELDS[msg_type] | {"55": symbol, "15": currency}, entry)
+    assert getattr(record, "detail", None) == detail

@@ -9,6 +9,7 @@ from ordinal import ApiError, Client
 from tests.golden.releases.recorder import unpack
 from tests.golden.releases.samples import list_samples, read_notes
 from tests.kit.running_game import RunningGame
+from tests.kit.running_venue import records
 
 pytestmark = pytest.mark.long
 
@@ -47,6 +48,7 @@ def test_a_paused_game_is_played_to_its_end(name: str, tmp_path: Path) -> None:
         with pytest.raises(ApiError) as removed:
             game.call("game/player", token=tokens["Cyd"])
         assert removed.value.code == "unauthorized"
+        assert "keeps_day_orders" in [fields.get("name") for *_, fields in records(game.venue, "sym-1", "refdata")]
         first = game.call("game/results?game=1")
         assert summarize_rounds(first) == [("BEANS-1", "60", "50")]
         assert summarize_players(first) == [

@@ -16,7 +16,7 @@ from tests.simulation.checkers.payments import CountedPositions, ListedTerms, re
 
 
 def check(evidence: Evidence) -> None:
-    """Raise AssertionError for the first fill that takes an order beyond its bound or its limit."""
+    """Raise AssertionError for the first fill that goes beyond an order's bound, its limit or its prevention."""
     for partition in evidence.symbol_partitions():
         terms, positions, costs = ListedTerms(), CountedPositions({}), Counter[int]()
         opening: dict[int, OrderAccepted] = {}
@@ -33,6 +33,9 @@ def check(evidence: Evidence) -> None:
             elif isinstance(record, Trade):
                 positions.add_trade(record)
                 instrument = terms.instruments[record.symbol]
+                if record.maker.participant == record.taker.participant:
+                    mode = terms.participants[record.taker.participant].self_trade_prevention
+                    assert mode in (None, "off"), f"self-trade despite {mode}: {record}"
                 for half in (record.maker, record.taker):
                     _check_stop(instrument, record, half)
                     costs[half.order_position] += _find_cost(instrument, record, half)

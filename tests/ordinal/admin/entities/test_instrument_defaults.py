@@ -108,3 +108,14 @@ def test_start_reports_only_what_the_file_is_expected_to_have(tmp_path: Path) ->
         "instrument[RAIN] is not in the file",
         "instrument_defaults is not in the file",
     ]
+
+
+@pytest.mark.parametrize(
+    ("table", "expected"), [(SPOT, ("5", 60)), (SPOT | {"price_band": "2"}, ("2", 60)), (CONTRACT, (None, None))]
+)
+def test_spot_template_gives_a_band_with_auctions_to_all_but_a_collateralized_contract(table, expected, tmp_path):
+    assert run_command(["init", str(tmp_path)]) == 0
+    venue = load_venue(tmp_path / "venue.toml")
+    reader = UpdateReader(VenueState([InstrumentDefaultsSet(venue.instrument_defaults)]), FACTS)
+    (added,), (listed,) = reader.read(Instrument, [table], False), venue.entities.instruments
+    assert [(it.price_band, it.volatility_auction_s) for it in (added, listed)] == [expected, ("5", 60)]

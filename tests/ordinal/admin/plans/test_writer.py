@@ -204,7 +204,7 @@ async def test_new_venue_has_the_latest_rules_before_anything_else(
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)
         async with operator_peer(VENUE, tmp_path) as peer:
-            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 7)
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 8)
 
 
 async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
@@ -224,7 +224,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         await writer.reconcile(peer)
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer, is_start=True)
-        old_status = partial(HostStatus, ready=True, services={}, known_rules=6)
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=7)
         waiting = "the rules of release 1.0 still apply; those of 2.1 follow once you "
 
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
@@ -237,11 +237,11 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
                 await activate(peer)
                 assert await adopt() == waiting + "restart gateway-1"
             assert (await adopt(is_start=False)).startswith(waiting + "start gateway-1, start matcher-a, ")
-            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=7))):
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=8))):
                 assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
     why = "rules of release 2.1"
-    assert published == [LimitSet("rules", 7, why=why), ParticipantSet(dune, why=why)]
+    assert published == [LimitSet("rules", 8, why=why), ParticipantSet(dune, why=why)]
 
 
 async def write_outdated_venue(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -279,7 +279,7 @@ async def test_upgrade_of_an_outdated_venue_is_completed_after_a_crash_at_any_re
     why = "rules of release 2.1"
     assert published == [
         SafeModeSet(active=True, who="user:ana"),
-        LimitSet("rules", 7, why=why),
+        LimitSet("rules", 8, why=why),
         ParticipantSet(Participant(name="DUNE", credit_check=True), why=why),
     ]
 
