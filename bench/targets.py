@@ -16,6 +16,7 @@ from bench.log_cursor import LogCursor
 from bench.machine import ROOT, read_cpu_us
 from bench.synced_store import count_written_pages, make_synchronous
 from bench.venues import ordinal_command, read_limits, write_config
+from tests.kit.configs import adapt_to_release
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import OrderProgram
@@ -127,6 +128,7 @@ def paused_collector() -> Iterator[None]:
 
 async def start_venue(stack: AsyncExitStack, config: Path, tree: Path = ROOT) -> RunningVenue:
     """Start a venue with its data beside its config, and wait until it is open. It stops when `stack` is closed."""
+    adapt_to_release(config, tree)
     venue = RunningVenue(config.with_name("data"), config, program=ordinal_command(tree), detached=True)
     await stack.enter_context(venue).wait_until_open()
     return venue

@@ -11,6 +11,7 @@ from bench.machine import ROOT
 from bench.venues import ordinal_command
 from exchange.telemetry.status import ReplicationStatus
 from exchange.telemetry.status_socket import fetch_status
+from tests.kit.configs import adapt_to_release
 from tests.kit.load.layout import PORT_BASE, VenueLayout
 from tests.kit.ports import HOST
 from tests.kit.running_venue import RunningVenue, VenueError
@@ -117,7 +118,7 @@ class ClusterProcess(RunningVenue):
 async def running_cluster(layout: ClusterLayout, directory: Path, tree: Path = ROOT) -> AsyncIterator[ClusterProcess]:
     """Start a cluster in a new directory, wait until it is open, and stop it on exit."""
     directory.mkdir()
-    config = layout.write(directory)
+    config = adapt_to_release(layout.write(directory), tree)
     with ClusterProcess(directory / "data", config, program=ordinal_command(tree), detached=True) as cluster:
         await cluster.wait_until_open()
         yield cluster

@@ -12,11 +12,13 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 
 from exchange.copying.cluster_backup import WAIT_S, connect
+from exchange.copying.log_mover import read_runs
 from exchange.records.partitions import COMMAND
+from exchange.records.positions import End
 from exchange.runtime.reasons import reason_of
-from exchange.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import LogError, LogNotFoundError
+from exchange.streams.api import LogError, LogNotFoundError, Progress
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.log_admin import list_created_partitions
 from exchange.streams.jetstream.log_builder import LogBuilder
@@ -159,6 +161,16 @@ class ClusterCopy:
         for partition, run in runs:
             builders[partition].add_run(run)
         self._store()
+
+    def check_intact(self, progress: Progress, checked_at: UtcNs | None) -> None:
+        """Read every record. A server checks each message's checksum, and drops a damaged one, which leaves a gap."""
+        if checked_at is not None:
+            return
+        history = self.read()
+        floors = history.find_floors()
+        for name, stored in history.partitions.items():
+            for _, run in read_runs(history, name, floors[name].end if name in floors else End(0), stored.end):
+                progress(f"checking {name}", run.position, stored.end)
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
         """Store the fencing tokens, and remove the metadata that marks the logs as incomplete."""

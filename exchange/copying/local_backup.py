@@ -23,7 +23,7 @@ from exchange.streams.local.replication.repair import (
 )
 from exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from exchange.streams.local.storage.damage import Damage, verify_segment
-from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log import RESTORING_MARKER, VENUE_ID_FILE
 from exchange.streams.local.storage.log_reader import (
     LoadedLog,
@@ -260,7 +260,7 @@ def _is_same_index(stored: SegmentIndex, stored_table: LogTable, rebuilt: Segmen
 
 
 def verify_logs(
-    data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()
+    data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = (), disk: Disk = DISK
 ) -> tuple[LogTimeNs, bool]:
     """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
 
@@ -269,7 +269,7 @@ def verify_logs(
     """
     last_time, has_all_history = LogTimeNs(0), True
     for directory in find_log_directories(data_dir):
-        loaded = load_log(directory)
+        loaded = load_log(directory, disk)
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
             progress("checking blocks", segment.number, len(loaded.segments))

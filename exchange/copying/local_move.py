@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.copying.local_backup import verify_logs
 from exchange.hosting.creation import remove_permit, save_permit
 from exchange.hosting.local_storage import (
     LOSS_MARKERS,
@@ -24,8 +25,8 @@ from exchange.hosting.process_config import PERMANENT_PATTERNS
 from exchange.hosting.second_disk import accept_disk
 from exchange.runtime.files import find_paths, path_exists
 from exchange.runtime.reasons import system_reason_of
-from exchange.runtime.times import LogTimeNs, UtcNs
-from exchange.streams.api import LogError
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.api import LogError, Progress
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.history import LocalHistory
 from exchange.streams.local.replication.repair import ExpectedLog, explain_rollback, load_log_state
@@ -41,7 +42,10 @@ from exchange.streams.local.storage.move_markers import (
     save_move_marker,
 )
 from exchange.streams.local.storage.segment import SegmentBytes
-from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart
+from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart, blame_copy
+
+_FILE_CLOCK_LAG_NS = 2 * SECOND_NS
+"""How far a file's time may lie before its change, because file systems have a coarse clock."""
 
 
 class SequencerPlace(NamedTuple):
@@ -167,7 +171,8 @@ class LocalCopy:
         if note is not None and note.verified is not None:
             configured = {log_directory(each.directory): each.partitions for each in self._sequencers}
             for directory in find_log_directories(self._data_dir):
-                copied = {table.name for table in load_log(directory, MOVE_DISK).table.partitions.values()}
+                with blame_copy():
+                    copied = {table.name for table in load_log(directory, MOVE_DISK).table.partitions.values()}
                 if not copied.issubset(configured.get(directory, ())):
                     remedy = "restore each partition's `home`, or prepare another directory"
                     raise LogError(f"{directory}: was copied for other sequencers than the config has; {remedy}")
@@ -222,6 +227,14 @@ class LocalCopy:
         for partition, run in runs:
             homes[partition].append(partition, run)
         self._commit()
+
+    def check_intact(self, progress: Progress, checked_at: UtcNs | None) -> None:
+        """Verify the checksum of every block, on the second disks too."""
+        files = (file for each in self._directories for file in find_paths(log_directory(each), "segment-*"))
+        before = 0 if checked_at is None else checked_at - _FILE_CLOCK_LAG_NS
+        unchanged = {file for file in files if file.stat().st_ctime_ns < before}
+        for directory in (self._data_dir, *(path for each in self._sequencers for path in each.committers.values())):
+            verify_logs(directory, progress, unchanged, MOVE_DISK)
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
         """Store the fencing tokens, write the files that a venue's first start would write, and remove the markers."""

@@ -9,6 +9,9 @@ so this check does not get slower as the log grows. Earlier records need no comp
 to. If a restore or another log has replaced any of them, the last verified record is missing or differs too. Records
 do not match by chance, because each has a sequencing time in nanoseconds.
 
+That comparison cannot see damage that the copy has suffered since. So `check_copy` reads all of it again. It relies on
+the copy's own checksums, because the source may have lost its old records by then, to retention or to a failing disk.
+
 The source's retention does not wait for the copy. A partition's *floor* is the point below which retention has removed
 its records. If a floor passes the end of the copy, the copy is discarded, and begins again at the floors. Nothing of
 value is lost: the records from the floors on are copied again, and the venue itself no longer keeps the older ones.
@@ -25,10 +28,18 @@ from exchange.hosting.process_config import STARTUP_STREAMS
 from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
 from exchange.records.trading.order_entry import ORDER_STREAMS
-from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
 from exchange.streams.api import UNPLACED, History, HistoryRemovedError, LogError, Progress, ReadRun, StoredPartition
 from exchange.streams.local.protocol.block import BINDING_STREAM, RECORD_OVERHEAD
-from exchange.streams.moving import LogCopy, MovableHistory, MoveNote, PartitionRun, RemovedPart
+from exchange.streams.moving import (
+    DamagedCopyError,
+    LogCopy,
+    MovableHistory,
+    MoveNote,
+    PartitionRun,
+    RemovedPart,
+    blame_copy,
+)
 from exchange.streams.retention import find_journal_tail, matches_any
 from exchange.streams.venue_time import VenueClock
 
@@ -36,6 +47,8 @@ _BATCH_RUNS, _BATCH_BYTES = 16_384, 8 * 1024 * 1024
 """The size of a batch, in runs and in bytes. A batch ends as soon as it reaches either limit."""
 _RUN_RECORDS, _RUN_BYTES = 4096, 128 * 1024
 """The largest run, in records and in bytes. A larger run is split, so that each piece fits in one NATS message."""
+_CHECK_LASTS_NS = 24 * 3600 * SECOND_NS
+"""For how long a check of the whole copy spares the last run from repeating it, which would prolong the outage."""
 
 AddedRecords = Mapping[tuple[str, str], Sequence[bytes]]
 """Payloads by partition and stream."""
@@ -78,13 +91,31 @@ class LogMover:
         total = sum(_count_records(source.partitions[name], starts[name], ends[name]) for name in starts)
         # Interleave the partitions by sequencing time, because they may share the segments of the copy. Retention
         # assumes that all records in a segment are about the same age.
-        partitions = (_read_runs(source, name, starts[name], ends[name]) for name in starts)
+        partitions = (read_runs(source, name, starts[name], ends[name]) for name in starts)
         done = 0
         for batch in _split_into_batches(heapq.merge(*partitions, key=lambda each: each[1].sequencing_time)):
             self._store(batch)
             done += sum(len(run.payloads) for _, run in batch)
             self._progress("copying", done, total)
         return done
+
+    def check_copy(self, now: UtcNs) -> None:
+        """Read the whole copy, and note that it is intact. Raises DamagedCopyError."""
+        self._check_intact(None)
+        self._save_note(replace(self._note, checked_at=now))
+
+    def recheck_copy(self, now: UtcNs) -> None:
+        """Check the copy before its source is retired. After a recent `check_copy`, read only what has changed."""
+        checked_at = self._note.checked_at
+        self._check_intact(checked_at if checked_at and 0 <= now - checked_at < _CHECK_LASTS_NS else None)
+
+    def _check_intact(self, checked_at: UtcNs | None) -> None:
+        try:
+            with blame_copy():
+                self._copy.check_intact(self._progress, checked_at)
+        except DamagedCopyError:
+            self._save_note(replace(self._note, checked_at=None))  # so that the last run relies on no earlier check
+            raise
 
     def complete(self, source: History, added: AddedRecords, wall_clock: UtcNs) -> None:
         """Finish the copy of a retired source, so that a venue can start on the copy.
@@ -132,7 +163,8 @@ class LogMover:
         Each partition is compared from its last verified record on, or from its floor if that is later. If `is_retired`
         is true, the copy may be longer than the source, and its extra records are not compared.
         """
-        copy, verified = self._copy.read(), self._note.verified or {}
+        with blame_copy():
+            copy, verified = self._copy.read(), self._note.verified or {}
         for name, stored in copy.partitions.items():
             if name not in source.partitions:
                 raise NotPrefixError(f"the copy has the partition {name}, which the venue's log lacks")
@@ -155,8 +187,12 @@ class LogMover:
         self._save_verified((self._note.verified or {}) | ends)
 
     def _save_verified(self, verified: dict[str, End] | None) -> None:
-        self._note = replace(self._note, verified=verified)
-        self._copy.save_note(self._note)
+        checked_at = None if verified is None else self._note.checked_at
+        self._save_note(replace(self._note, verified=verified, checked_at=checked_at))
+
+    def _save_note(self, note: MoveNote) -> None:
+        self._note = note
+        self._copy.save_note(note)
 
 
 def _explain_divergence(place: str) -> LogError:
@@ -180,7 +216,7 @@ def _count_records(stored: StoredPartition, first: End, end: End) -> int:
     return max(0, end - first) - lost
 
 
-def _read_runs(source: History, partition: str, first: End, end: End) -> Iterator[PartitionRun]:
+def read_runs(source: History, partition: str, first: End, end: End) -> Iterator[PartitionRun]:
     """Yield the runs from `first` to `end`, skipping lost ranges.
 
     Raises HistoryRemovedError at any other gap (architecture, rule 13).

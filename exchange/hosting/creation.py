@@ -43,5 +43,5 @@ def warn_of_missing_id(config: ProcessConfig, derived_id: str) -> None:
     Demos, games and sandboxes need no ID. They set `accepts_clock`, so a venue with that setting gets no warning.
     """
     if not config.venue_id and not config.accepts_clock:
-        remedy = f"add id = '{derived_id}' to [venue], so that a start refuses empty data and that of another venue"
+        remedy = f"add id = '{derived_id}' to [venue], so that a start refuses the data of another venue"
         log.warning("the venue has no ID", remedy=remedy)

@@ -146,13 +146,11 @@ def has_same_origin(one: Path, other: Path) -> bool:
 def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]:
     """Return the directories of the sequencers whose log is missing, or is known to have lost its last records.
 
-    Raises NotApplicableError if a log is damaged, retired by a move, or an incomplete copy. May also raise OSError.
+    Raises NotApplicableError if a log is damaged. May also raise OSError.
     """
     lost = []
     for directory in sequencer_dirs:
         try:
-            if reason := explain_move(directory):
-                raise NotApplicableError(reason)
             existing = load_log_state(directory)
         except LogError as error:
             remedy = f"to accept its loss, move {log_directory(directory)} away first"

@@ -251,6 +251,8 @@ class ProcessConfig:
     venue_id: str = ""
     needs_permit: bool = False
     """Whether starting with an empty log requires the permit that `ordinal create` writes (see `creation.py`)."""
+    is_trial: bool = False
+    """Whether a committer may share its sequencer's file system (`venue.trial`)."""
     are_rules_checked: bool = False
     """Whether a supervisor holds the start lock until the venue has rules under which it can open."""
 

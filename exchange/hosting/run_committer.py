@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from exchange.hosting.creation import has_permit
 from exchange.hosting.local_storage import locate_sequencer
 from exchange.hosting.process_config import ProcessConfig
-from exchange.hosting.second_disk import accept_disk, explain_unknown_disk
+from exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
 from exchange.hosting.service import Service, exit_code_for
 from exchange.records.partitions import COMMAND
 from exchange.runtime.operating_system import listen_unix
@@ -32,6 +32,7 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     try:
         if config.needs_permit:
             _check_disk(config)
+        shares_disk = not config.is_trial and is_same_disk(Path(entry.directory), _locate_original(config))
         follower = LogFollower(Path(entry.directory), limits, disk, config.venue_id)
     except (LogError, OSError) as error:
         is_damaged = isinstance(error, LogError) and not error.retryable
@@ -42,7 +43,7 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     server = await listen_unix(lambda: LeaderConnection(follower), Path(entry.unix_path))
     scrubber = Scrubber(lambda: follower.log.reader, limits.scrub_bytes_per_s)
     scrubbing = spawn(scrubber.run())
-    service.report(lambda: replace(follower.status(), scrub_failure=scrubber.failure))
+    service.report(lambda: replace(follower.status(), scrub_failure=scrubber.failure, shares_disk=shares_disk))
     try:
         await service.wait([follower.failed])
     except OSError as error:
@@ -59,6 +60,12 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     return 0
 
 
+def _locate_original(config: ProcessConfig) -> Path:
+    """Return the directory of the sequencer whose log this committer copies."""
+    command_home = next(home.sequencer for home in config.partitions if home.name == COMMAND)
+    return locate_sequencer(Path(config.data_dir), config.committers[config.name].sequencer, command_home)
+
+
 def _check_disk(config: ProcessConfig) -> None:
     """Check that the committer's directory is on its accepted disk, and is not an empty mount point.
 
@@ -66,8 +73,7 @@ def _check_disk(config: ProcessConfig) -> None:
     """
     entry, data_dir = config.committers[config.name], Path(config.data_dir)
     directory = Path(entry.directory)
-    command_home = next(home.sequencer for home in config.partitions if home.name == COMMAND)
-    is_first_start = has_permit(locate_sequencer(data_dir, entry.sequencer, command_home), config.venue_id)
+    is_first_start = has_permit(_locate_original(config), config.venue_id)
     if not is_first_start and (problem := explain_unknown_disk(data_dir, config.name, directory)):
         remedies = ["mount the second disk", f"if it is a new one, run `{format_command('admin', 'fill-disk')}`"]
         if config.settle_level > 1:

@@ -8,15 +8,15 @@ Retention may have removed the oldest records of a partition. The position where
 partition's **floor**.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import NamedTuple, Protocol
 
 import msgspec
 
 from exchange.records.positions import End, StreamEnd, StreamPosition
-from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import History, LogError, ReadRun, StoredPartition
+from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.api import History, LogError, Progress, ReadRun, StoredPartition
 
 MOVE_GUIDE = "docs/venue/move.md"
 INCOMPLETE_COPY = f"is being filled by a move, which is not complete; repeat ordinal move ({MOVE_GUIDE})"
@@ -29,11 +29,27 @@ class CopyTakenError(LogError):
     """Another `ordinal move` has continued or completed the copy since this process claimed it."""
 
 
+class DamagedCopyError(LogError):
+    """A part of the copy has become unreadable."""
+
+
+@contextmanager
+def blame_copy() -> Iterator[None]:
+    """Turn a lasting error of a read of the copy into DamagedCopyError. Its remedy differs from that for a live log."""
+    try:
+        yield
+    except LogError as error:
+        if error.retryable:
+            raise
+        raise DamagedCopyError(str(error)) from error
+
+
 class MoveNote(msgspec.Struct, frozen=True):
     """Identifies one move by a random `id`. `destination` tells an operator where the venue has gone.
 
     In a copy's note, `verified` is the end up to which each partition has been read back and compared with the source.
-    It is None until `LogCopy.begin` has returned.
+    It is None until `LogCopy.begin` has returned. `checked_at` is when the last check of the whole copy began, if that
+    found no damage.
 
     A copy gets a new ID before each attempt to retire its source, and the retired source stores that ID. An older
     snapshot of the copy's disk lacks the ID, so the move cannot be completed on such a snapshot by mistake.
@@ -44,6 +60,7 @@ class MoveNote(msgspec.Struct, frozen=True):
     destination: str
     verified: dict[str, End] | None = None
     earlier_ids: tuple[str, ...] = ()
+    checked_at: UtcNs | None = None
 
     def completes(self, retirement: MoveNote) -> bool:
         """Return whether `retirement`, the note of a retired source, refers to the copy that has this note.
@@ -150,6 +167,12 @@ class LogCopy(Protocol):
 
     def append(self, runs: Sequence[PartitionRun]) -> None:
         """Append runs. If a run begins beyond its partition's end, the skipped positions become a lost range."""
+
+    def check_intact(self, progress: Progress, checked_at: UtcNs | None) -> None:
+        """Read the whole copy, and raise a LogError that is not retryable if any part is damaged.
+
+        With `checked_at`, the copy was intact at that time. Only files that have changed since then are read.
+        """
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
         """Store the fencing tokens, given by partition and stream, and allow the venue to start on the copy.

@@ -264,6 +264,8 @@ class CommitterStatus(ProcessStatus, tag="committer"):
     follower: FollowerStatus
     scrub_failure: str = ""
     """Why the background verification of the log has stopped. Empty while it runs."""
+    shares_disk: bool = False
+    """Whether the log is on its sequencer's file system, although the venue is not a trial."""
 
 
 # --- decoders, clocks and auditors

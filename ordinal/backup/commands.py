@@ -14,6 +14,7 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -68,7 +69,7 @@ from exchange.streams.limits import StreamLimits
 from exchange.streams.moving import MOVE_GUIDE
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
-from ordinal.admin.maintenance.disks import find_second_logs, list_unusable_disks
+from ordinal.admin.maintenance.disks import check_not_moved, find_second_logs, list_unusable_disks
 from ordinal.backup.chain import (
     BackupReport,
     PreviousBackup,
@@ -473,6 +474,7 @@ def restore_backup(
     """
     manifest = load_manifest(backup)
     _check_config(venue, backup, manifest)
+    _check_not_retired(venue, data_dir)
     unusable = _check_second_disks(venue, data_dir)
     unfilled = []
     with open_restore_source(venue, backup, manifest, progress) as source:
@@ -486,6 +488,17 @@ def restore_backup(
             _restore_cluster(venue, backup, manifest, source, data_dir, attribution, progress)
     notices = [*source.notices, *(f"warning: {problem}" for problem in unusable.values())]
     return RestoreReport(manifest, notices, [data_dir / name for name in source.damaged], unfilled)
+
+
+def _check_not_retired(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if a directory has a log of a move. The advice to move a log away would be harmful there."""
+    try:
+        with suppress(OSError):  # a later step reports a directory that cannot be used
+            check_not_moved(venue, data_dir)
+    except UsageError as error:
+        effect = "Nothing was changed, because a restore could open the venue a second time"
+        remedy = "Only if it is lost for good in its other place too, restore into other directories"
+        raise UsageError([*error.lines, f"{effect}. {remedy}"]) from error
 
 
 def _check_second_disks(venue: Venue, data_dir: Path) -> dict[str, str]:

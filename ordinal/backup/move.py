@@ -2,8 +2,8 @@
 
 A move has three stages:
 
-1. It **copies** the log. The venue may still be trading.
-2. It **retires** the old log, once the copy has every record.
+1. It **copies** the log, and checks the whole copy. The venue may still be trading.
+2. It **retires** the old log, once the copy has every record and is intact.
 3. It **completes** the copy. Only then can a venue start on the copy.
 
 If the move fails before stage 2, the old venue is still usable. If it fails later, repeating the command completes it.
@@ -29,8 +29,9 @@ from exchange.runtime.files import path_exists
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import History, HistoryRemovedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
-from exchange.streams.moving import MOVE_GUIDE, CopyTakenError, MoveNote
-from ordinal.backup.move_checks import check_configs, check_log_fits
+from exchange.streams.moving import MOVE_GUIDE, CopyTakenError, DamagedCopyError, MoveNote
+from ordinal.admin.maintenance.disks import check_separate_disks
+from ordinal.backup.move_checks import check_configs, check_log_fits, check_separate_directories
 from ordinal.backup.move_places import (
     describe_destination,
     list_directories,
@@ -63,8 +64,8 @@ def prepare_move(old: Deployment, new: Deployment, progress: Progress) -> list[s
         move.check()
         total = move.prepare()
     return [
-        f"copied and verified {total} records; the venue is ready to move to {describe_destination(new)}",
-        "Stop the venue, and repeat the command without --prepare. If much time passes, first prepare again.",
+        f"copied {total} records, and verified the whole copy; the venue can move to {describe_destination(new)}",
+        "Stop the venue, and repeat the command without --prepare. If hours pass, first prepare again.",
     ]
 
 
@@ -109,10 +110,12 @@ class _Move:
     def _convert_error(self, error: BaseException) -> CommandError:
         if isinstance(error, CommandError):
             return error
-        if isinstance(error, NotPrefixError):
+        if isinstance(error, NotPrefixError | DamagedCopyError):
             if self._retirement is not None:
                 return CheckFailedError(f"{self._destination}: {error}; keep both, and check their disks and mounts")
             cause = "It is of another venue, or was made before a restore"
+            if isinstance(error, DamagedCopyError):
+                cause = "The copy is damaged, so check its disks. Restore nothing, but prepare a new copy"
             return CheckFailedError([f"{self._destination}: {error}", f"{cause}; {self._suggest_other_place()}"])
         if isinstance(error, LogError) and error.retryable:
             has_servers = self._old.venue.nodes or self._new.venue.nodes
@@ -143,8 +146,7 @@ class _Move:
         old, new = self._old, self._new.venue
         self._load_retirement()
         check_configs(old.venue, new)
-        if not old.venue.nodes and not new.nodes and old.data_dir.resolve() == self._new.data_dir.resolve():
-            raise UsageError(f"{old.data_dir}: is the data directory of both configs; choose another with --to-data")
+        check_separate_directories(old, self._new)
         try:
             self._source.check_logs()
         except LogNotFoundError as error:
@@ -153,6 +155,7 @@ class _Move:
             check_own_log(old.venue, old.data_dir)
         if self._retirement is None:
             check_log_fits(old, new, self._source.open_history())
+            check_separate_disks(new, self._new.data_dir)
             self._copy.check_servers()
 
     def _load_retirement(self) -> None:
@@ -178,19 +181,24 @@ class _Move:
     # --- the stages
 
     def prepare(self) -> int:
-        """Copy until little is left, and return the number of records."""
+        """Copy until little is left, check the whole copy, and return the number of records."""
         if self._retirement is not None:
             raise UsageError("--prepare: too late, because the old log is retired; omit it")
         with self._hold_copy() as found:
             mover = LogMover(self._copy, self._claim_copy(found), self._progress, self._check_all_disks)
-            total = latest = self._copy_durable(mover)
-            # Each round copies what was sequenced during the previous round. Stop once a round is more than half as
-            # large as the previous one, because further rounds would gain little.
-            while latest:
-                earlier, latest = latest, self._copy_durable(mover)
-                total += latest
-                if 2 * latest > earlier:
-                    break
+            total = self._catch_up(mover)
+            mover.check_copy(time.time_ns())
+            return total + self._catch_up(mover)  # the venue has traded during the check
+
+    def _catch_up(self, mover: LogMover) -> int:
+        total = latest = self._copy_durable(mover)
+        # Each round copies what was sequenced during the previous round. Stop once a round is more than half as large
+        # as the previous one, because further rounds would gain little.
+        while latest:
+            earlier, latest = latest, self._copy_durable(mover)
+            total += latest
+            if 2 * latest > earlier:
+                break
         return total
 
     def finish(self) -> list[str]:
@@ -209,6 +217,7 @@ class _Move:
             if self._retirement is None:
                 self._check_still_prepared(note, history)
                 mover.copy_round(history, _limit_ends(history, None))
+                mover.recheck_copy(time.time_ns())
                 # A dry run, so that any error is raised before the old log is retired.
                 list_start_records(self._old, self._new.venue, history)
             self._retire(note)

@@ -7,6 +7,7 @@ from exchange.reference.venue_state import VenueState
 from exchange.streams.moving import MOVE_GUIDE, MovableHistory
 from ordinal.admin.plans.writer import PlanLogFold
 from ordinal.admin.start import rehearse_start
+from ordinal.backup.move_places import list_directories
 from ordinal.config.deployment import Deployment, load_deployment
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.loader import check_tls_files
@@ -32,6 +33,20 @@ def check_configs(old: Venue, new: Venue) -> None:
     _check_credentials(old, new)
     if new.jetstream is None:  # each node of a cluster has files of its own
         check_tls_files(new)
+
+
+def check_separate_directories(old: Deployment, new: Deployment) -> None:
+    """Raise UsageError if the new config would put a log into a directory that the old venue uses."""
+    if old.venue.nodes or new.venue.nodes:
+        return
+    used = {directory.resolve() for directory in list_directories(old)}
+    if new.data_dir.resolve() == old.data_dir.resolve():
+        raise UsageError(f"{old.data_dir}: is the data directory of both configs; choose another with --to-data")
+    for directory in list_directories(new):
+        if directory.resolve() in used:
+            key = "--to-data" if directory == new.data_dir else f"durability.second_disk of {new.venue.file}"
+            problem = f"has the log of {old.venue.file}, which the venue still needs"
+            raise UsageError(f"{directory}: {problem}; leave it as it is, and choose another directory as {key}")
 
 
 def _check_no_disk_omitted(old: Deployment) -> None:

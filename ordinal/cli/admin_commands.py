@@ -24,7 +24,7 @@ from exchange.records.trading.entities import (
 from exchange.records.trading.operator_commands import MAX_AUCTION_S
 from exchange.runtime.files import make_output_private
 from ordinal.admin.attribution import build_attribution
-from ordinal.admin.maintenance.disks import fill_disks, list_shared_disks
+from ordinal.admin.maintenance.disks import fill_disks
 from ordinal.admin.maintenance.loss import accept_loss, check_local_engine
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
@@ -52,7 +52,7 @@ from ordinal.api.admin_messages import (
 from ordinal.api.errors import ApiError
 from ordinal.cli import completion
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
-from ordinal.cli.parameters import All, Config, Data, PortBase, print_notice, read_password
+from ordinal.cli.parameters import All, Config, Data, PortBase, read_password
 from ordinal.cli.venue_user import become_venue_user, check_new_disk
 from ordinal.client.admin import AdminClient
 from ordinal.config.loader import load_venue
@@ -597,7 +597,7 @@ def accept_loss_of_log(
 def fill_disk(context: typer.Context, data: Data = None) -> None:
     """Let the venue copy its log to a new or replaced disk, from the disk that has it. Mount both first.
 
-    A venue with an ID fills no empty directory unasked, because it may be a disk that is not mounted. Unlike
+    A venue fills no empty directory unasked, because it may be a disk that is not mounted. Unlike
     ordinal create, this command never lets a venue start without its log.
 
     Example: ordinal admin config/demo.toml fill-disk
@@ -610,8 +610,6 @@ def fill_disk(context: typer.Context, data: Data = None) -> None:
     check_local_engine(venue, "fill-disk")
     data_dir = prepare_data_dir(venue, data)
     print(*fill_disks(venue, data_dir, attribution), sep="\n")
-    for warning in list_shared_disks(venue, data_dir):
-        print_notice(warning)
 
 
 @api_command(

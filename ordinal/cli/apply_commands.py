@@ -61,6 +61,7 @@ _START_TABLES = {
 _START_KEYS = {
     **{f"venue.{key}": key for key in ("name", "comp_id", "http_hosts", "cors_origins", "public_host", "message_log")},
     **{f"venue.{key}": key for key in ("id", "require_credit_check", "self_trade_prevention", *ProxySettings._fields)},
+    "venue.trial": "trial",
     **{f"durability.{key}": key for key in ("settle_level", "history")},
 }
 """Likewise for single keys. `host`, `port_base` and `plain_tcp` are absent, because options override them."""

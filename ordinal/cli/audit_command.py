@@ -62,8 +62,8 @@ def audit(
 
     Prints a digest of each partition's history. Publish the digests, so that a later rewrite of the log is evident.
 
-    Exits with 1 at the first difference, or if a matcher's state violates an invariant. Exits with 4 if the only output
-    that the installed code does not reproduce is another decoder version's. CONFIG may also be a backup's directory.
+    Exits with 1 at the first difference, for a damaged log, or if a matcher violates an invariant. Exits with 4 if the
+    only output that the installed code does not reproduce is another version's. CONFIG may be a backup's directory.
 
     Example: ordinal audit config/demo.toml
     """

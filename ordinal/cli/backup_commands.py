@@ -13,7 +13,6 @@ from exchange.runtime.remedies import format_command
 from exchange.streams.address import JETSTREAM
 from exchange.telemetry.log import set_up_logging
 from ordinal.admin.attribution import build_attribution
-from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.backup.commands import create_backup, list_changed_files, restore_backup
 from ordinal.backup.manifest import CONFIG_DIR
 from ordinal.backup.move import move_venue, prepare_move
@@ -103,7 +102,7 @@ def restore(
     with progress_bars() as progress:
         manifest, notices, damaged, unfilled = restore_backup(venue, directory, data_dir, attribution, progress)
     forget_failed_start(data_dir)  # its advice may be to create a new venue
-    for notice in (*notices, *list_shared_disks(venue, data_dir)):
+    for notice in notices:
         print_notice(notice)
     try:
         check_tls_files(venue)
@@ -126,7 +125,7 @@ def move(
     config: Annotated[Path, typer.Argument(metavar="OLD", help="The config under which the venue has run so far.")],
     to: Annotated[Path, typer.Option(metavar="NEW", help="The config under which it continues.")],
     prepare: Annotated[
-        bool, typer.Option("--prepare", help="Only check NEW and copy what is durable. The venue may be trading.")
+        bool, typer.Option("--prepare", help="Only check NEW, copy, and verify the whole copy. The venue may trade.")
     ] = False,
     data: Data = None,
     to_data: Annotated[
@@ -158,8 +157,6 @@ def move(
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it says which venue can open
     with progress_bars() as progress:
         lines = (prepare_move if prepare else move_venue)(old, new, progress)
-    for notice in list_shared_disks(new.venue, new.data_dir):
-        print_notice(notice)
     print(*lines, sep="\n")
 
 

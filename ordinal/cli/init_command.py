@@ -16,7 +16,6 @@ import typer
 from exchange.runtime.files import find_paths, make_directory, path_exists, sync_directory, sync_file
 from exchange.runtime.reasons import system_reason_of
 from gateway.sessions.credentials import hashed_password
-from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, PlainTcp, PortBase, print_notice
 from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.cli.venue_user import become_venue_user
@@ -274,8 +273,8 @@ def _add_to_gitignore(directory: Path, text: str) -> None:
 def create(config: Config, data: Data = None, port_base: PortBase = None) -> None:
     """Let a new venue start with an empty log, once. An existing log is never touched.
 
-    Without this, a venue that has an ID refuses an empty data directory, which may be a disk that is not mounted. So
-    never make it a part of each start. In a cluster, run it for one node. A restore does not need it.
+    Without this, a venue refuses an empty data directory, which may be a disk that is not mounted. So never make it a
+    part of each start. In a cluster, run it for one node. A restore does not need it.
 
     To add or replace a disk of an existing venue, use ordinal admin fill-disk instead.
 
@@ -288,8 +287,6 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
         raise UsageError(f"{config}: jetstream.generation: {problem}; for a new venue, remove it")
     data_dir = create_venue(venue, data).resolve()
     _add_to_gitignore(data_dir, "*\n")
-    for warning in list_shared_disks(venue, data_dir):
-        print_notice(warning)
     print(f"{data_dir}: the next start here creates the log of {venue.name}")
 
 
@@ -347,6 +344,7 @@ def demo(
         venue = load_venue(DEFAULT_CONFIG, port_base, host, plain_tcp)
         if venue.accept_clock is None:  # release 1.2 and earlier wrote the file without this key
             venue = replace(venue, accept_clock=True)
+        venue = replace(venue, needs_permit=bool(venue.id))  # release 2.0 and earlier wrote no `trial`
         try:
             serve_venue(venue, data, allow_demo_credentials, bots=not no_bots)
         except PortsInUseError:

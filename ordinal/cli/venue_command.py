@@ -17,7 +17,6 @@ from exchange.streams.venue_time import VenueClock
 from exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from exchange.telemetry.status import SafeModeStatus
 from ordinal.admin.attribution import Attribution, build_attribution
-from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.cli.invocation import invoke_alone
 from ordinal.cli.parameters import (
     AllowDemoCredentials,
@@ -99,8 +98,6 @@ def serve_venue(
     def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
         lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
-        if venue.id:
-            lines += [_mark_warning(f"  {warning}") for warning in list_shared_disks(venue, data_dir)]
         print_banner(name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))

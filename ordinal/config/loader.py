@@ -56,7 +56,7 @@ from ordinal.config.errors import ConfigErrors
 from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.layouts import add_layout, add_second_disk
 from ordinal.config.limits import check_limits, read_limits
-from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, REQUIRE_CREATE_VARIABLE
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.ports import PORTS
 from ordinal.config.proxy import ProxySettings, read_proxy_keys
 from ordinal.config.tables import (
@@ -273,7 +273,8 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         file=Path(errors.file),
         name=venue.name,
         id=venue.id,
-        needs_permit=bool(venue.id) or os.environ.get(REQUIRE_CREATE_VARIABLE) == "1",
+        needs_permit=bool(venue.id) or not venue.trial,
+        trial=venue.trial,
         comp_id=venue.comp_id,
         host="" if clustered else venue.host,
         port_base=venue.port_base,

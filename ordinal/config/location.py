@@ -6,11 +6,6 @@ from contextlib import suppress
 from pathlib import Path
 
 CONFIG_VARIABLE = "ORDINAL_CONFIG"
-REQUIRE_CREATE_VARIABLE = "ORDINAL_REQUIRE_CREATE"
-"""The variable that makes `ordinal create` mandatory for a new venue, even if its config has no ID.
-
-It takes effect with the value 1, which the systemd unit sets.
-"""
 DEFAULT_CONFIG = Path("venue.toml")
 
 

@@ -333,6 +333,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         accepts_clock=bool(venue.accept_clock),
         venue_id=venue.id,
         needs_permit=venue.needs_permit,
+        is_trial=venue.trial,
         node=process.node,
         nats_store=str(nats_store_dir(venue, data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},

@@ -36,6 +36,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     name: Name = "venue"
     id: Annotated[str, matching("([0-9A-Za-z-]{16,64})?", "16 to 64 of 0-9 A-Z a-z -, in quotes")] = ""
     data_dir: Annotated[_Path, Meta(description="the path of the data directory, relative to this file")] | None = None
+    trial: bool = False
     comp_id: Name = "ORDINAL"
     engine: Literal["local", "jetstream"] = "local"
     layout: Literal["standard", "parallel", "low-latency", "single"] = "standard"

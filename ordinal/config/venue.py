@@ -123,6 +123,8 @@ class Venue:
     """The ID that ties the config to its logs, or "" if it has none (decision 256)."""
     needs_permit: bool = False
     """Whether the venue may start with an empty log only after `ordinal create`."""
+    trial: bool = False
+    """Whether the config says that the venue's data does not matter. Its second disk may then be on the first."""
 
     @property
     def entities(self) -> Entities:

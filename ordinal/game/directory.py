@@ -22,6 +22,7 @@ _CONFIG = f"""\
 [venue]
 name = "game"
 layout = "single"
+trial = true
 accept_clock = true
 require_credit_check = true
 self_trade_prevention = "cancel_newest"

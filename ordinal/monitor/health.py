@@ -477,6 +477,9 @@ class HealthEvaluator:
             code, state = (Code.DISK_FULL, "full") if has_failed else (Code.DISK_LOW, "nearly full")
             text = f"the disk is {state}: {own.follower.free_bytes} bytes free"
             problems.append(Problem(code, text, Condition.NONE, process))
+        if own is not None and own.shares_disk:
+            text = f"{self._config.committers[process].directory} is on the file system of the first disk"
+            problems.append(Problem(Code.DISK_SHARED, text, Condition.NONE, process))
         return Finding(name, tuple(problems), tracker.age_s(now))
 
     def _check_gateway(

@@ -25,6 +25,7 @@ REMEDIES: Mapping[str, str] = {
     Code.DISK_FULL: "free log_free_bytes (512 MiB by default), but delete no segment (docs/venue/storage.md)",
     Code.DISK_FAILED: f"{_FIX}, or replace the disk (docs/venue/storage.md, Recover from a lost disk)",
     Code.DISK_STALLED: "repair the disk or its connection; a restart does not help",
+    Code.DISK_SHARED: "mount a disk of its own there (docs/venue/storage.md, Add a second disk)",
     Code.COMMITTER_FAILING: "check its disk, and read its log",
     Code.NOT_SETTLING: "check the sequencer's disk, and read its log",
     Code.NO_CLOCK_TICKS: "read the logs of the clocks and the partitioners",

@@ -61,6 +61,7 @@ _CONFIG = f"""\
 [venue]
 name = "{SANDBOX_NAME}%s"
 layout = "single"
+trial = true
 accept_clock = true
 message_log = false
 

@@ -1,7 +1,8 @@
 """Chooses a node's data directory, checks its file system, and checks that its data is this venue's.
 
 An empty data directory may be the mount point of a missing disk, so a start must not simply begin a new log there
-(decision 256). It needs a *permit*: a file with the venue's ID, which `ordinal create` or `ordinal init` writes.
+(decision 256). It needs a *permit*: a file with the venue's ID, which `ordinal create` or `ordinal init` writes. Only a
+trial without an ID needs none.
 """
 
 import fcntl
@@ -17,7 +18,6 @@ from pathlib import Path
 from exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
 from exchange.hosting.local_storage import (
     SEQUENCERS,
-    explain_move,
     find_log_directories,
     has_data,
     list_further_sequencers,
@@ -29,15 +29,14 @@ from exchange.runtime.operating_system import unix_address
 from exchange.runtime.reasons import is_temporary, system_reason_of
 from exchange.runtime.remedies import format_command
 from exchange.streams.address import JETSTREAM
-from exchange.streams.api import LogError, LogNotFoundError
+from exchange.streams.api import LogNotFoundError
 from exchange.streams.moving import MOVE_GUIDE
-from ordinal.admin.maintenance.disks import find_second_logs
+from ordinal.admin.maintenance.disks import check_not_moved, check_separate_disks, find_second_logs
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
     default_data_dir,
     explain_other_data_dir,
-    list_committer_dirs,
     list_sequencer_dirs,
     nats_store_dir,
     run_dir,
@@ -138,39 +137,24 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
 
     On one host, this is checked before anything is written, because the directory may be the mount point of a missing
     disk. A log on a second disk is not enough to start, because the missing disk may also hold a pending kill switch.
+
+    A first start accepts its second disks, so it raises UsageError if one of them is not mounted.
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
-        _check_not_moved(venue, data_dir)
+        check_not_moved(venue, data_dir)
         _check_no_sequencer_dropped(venue, data_dir)
         if node == data_dir.name:
             _move_permit_to_node(venue, data_dir)
-        if has_permit(data_dir, venue.id):  # sequencers may have been added to the config since `init`
-            _permit_new_logs(venue, data_dir)
+        if has_permit(data_dir, venue.id):
+            check_separate_disks(venue, data_dir)
+            _permit_new_logs(venue, data_dir)  # sequencers may have been added to the config since `init`
             # Do this last, because `samefile` raises if the permit has no hard link.
             if _locate_permit_link(venue).samefile(data_dir / PERMIT_FILE):
                 _locate_permit_link(venue).unlink()
         elif venue.needs_permit and venue.jetstream is None and not has_data(data_dir, data_dir):
             raise CheckFailedError(_explain_no_log(venue, data_dir))
     return data_dir
-
-
-def _check_not_moved(venue: Venue, data_dir: Path) -> None:
-    """Raise UsageError if a move has retired a local log, or is still copying into it. Raises OSError."""
-    second_disks = list_committer_dirs(venue, data_dir)
-    for directory in (*list_sequencer_dirs(venue, data_dir), *second_disks):
-        try:
-            reason = explain_move(directory.resolve())
-        except LogError as error:
-            reason = str(error)
-        except OSError:
-            if directory not in second_disks:
-                raise
-            # The committer reports an unreadable second disk. The venue may open without that disk, so go on with the
-            # other checks.
-            continue
-        if reason:
-            raise UsageError(reason)
 
 
 def _check_no_sequencer_dropped(venue: Venue, data_dir: Path) -> None:
@@ -227,7 +211,7 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
     """
     data_dir = prepare_data_dir(venue, data)
     try:
-        _check_not_moved(venue, data_dir)
+        check_not_moved(venue, data_dir)
         used = _list_used_dirs(venue, data_dir)
         if not used:
             _check_no_copy_survives(venue, data_dir)

@@ -61,7 +61,7 @@ systemctl() {{
     install -d -o {UNIT["User"]} -m {UNIT["StateDirectoryMode"]} /var/lib/{UNIT["StateDirectory"]}
     : > banner
     setpriv --reuid {UNIT["User"]} --regid {UNIT["User"]} --clear-groups \\
-        env --chdir / {UNIT["Environment"]} {UNIT["ExecStart"]} > banner 2> journal &
+        env --chdir / {UNIT["ExecStart"]} > banner 2> journal &
     service=$!
     until grep -q Ctrl-C banner || ! kill -0 "$service" 2>/dev/null; do sleep 0.1; done
     grep history banner || head -n 1 journal
@@ -177,6 +177,7 @@ def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(
         {{ {back_up} }} > /dev/null
         {install.splitlines()[-1]}
         echo '{key}' >> /etc/ordinal/venue.toml
+        mkdir /var/lib/ordinal-second; mount -t tmpfs tmpfs /var/lib/ordinal-second
         {add_disk}
         systemctl stop ordinal
         ls /var/lib/ordinal-second/log/venue-id
@@ -286,7 +287,7 @@ def test_config_of_init_runs_as_a_node_under_the_units(tmp_path: Path) -> None:
         as_user {prepare}
         setpriv --reuid ordinal --regid ordinal --clear-groups {start} 2> /var/server &
         export MAINPID=$!
-        as_user env {UNIT["Environment"]} {list_commands("node.conf", "ExecStart")} > /var/banner 2> /var/journal &
+        as_user {list_commands("node.conf", "ExecStart")} > /var/banner 2> /var/journal &
         until grep -s ' is open' /var/banner; do kill -0 $!; sleep 0.1; done
         as_user sh -c '{reload}'
         until grep -o 'Reloaded server configuration' /var/server; do kill -0 $MAINPID; sleep 0.1; done

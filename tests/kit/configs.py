@@ -113,6 +113,18 @@ def remove_accept_clock(text: str) -> str:
     return re.sub(r"^accept_clock = .*\n", "", text, flags=re.MULTILINE)
 
 
+def set_trial(config: Path, is_trial: bool) -> Path:
+    """Rewrite a config as a trial, or as a real venue. Releases before 2.1 do not know the key."""
+    text = re.sub(r"^trial = .*\n", "", config.read_text(), flags=re.MULTILINE)
+    return _write_atomically(config, replace_once(text, ("[venue]\n", "[venue]\n" + "trial = true\n" * is_trial)))
+
+
+def adapt_to_release(config: Path, sources: Path) -> Path:
+    """Make a trial's config readable by a source tree. Without the key, an earlier release behaves like a trial."""
+    tables = sources / "ordinal/config/tables.py"
+    return config if tables.exists() and "    trial: " in tables.read_text() else set_trial(config, False)
+
+
 def write_demo(
     directory: Path,
     *replacements: tuple[str, str],

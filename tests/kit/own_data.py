@@ -1,7 +1,7 @@
 """A small venue with an ID, for the tests of what a start accepts as its data.
 
-Its folder has the config, the data directory `data` and, with two disks, the committer's directory `second`. Its
-segments are small, so that a few trades fill several.
+Its folder has the config, the data directory `data` and, with two disks, the committer's directory `second`. It is a
+trial, because both are on one disk. Its segments are small, so that a few trades fill several.
 """
 
 import secrets
@@ -19,6 +19,7 @@ from tests.kit.waiting import DEADLINE_S, wait_until
 _CONFIG = """\
 [venue]
 id = "{venue_id}"
+trial = true
 
 [durability]
 settle_level = {settle_level}

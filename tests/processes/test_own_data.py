@@ -10,11 +10,12 @@ import pytest
 
 from exchange.hosting.engine import open_local_history
 from ordinal.config.loader import load_venue
+from tests.kit.configs import set_trial, write_demo
 from tests.kit.fix_client import summarize_reports, values
 from tests.kit.operations import admin, administer, edit_config
 from tests.kit.own_data import copy_folder, create_venue, list_fills, read_refusal, start_venue, trade, write_venue
 from tests.kit.program import assert_audit_passes, ordinal
-from tests.kit.running_venue import RunningVenue
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
 pytestmark = pytest.mark.long
@@ -105,18 +106,13 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
         fills += await trade(venue, 1)
     assert list(second.iterdir()) == []
     edit_config(config, ("settle_level = 1\n", ""))
-    assert run_on(folder, "admin", "fill-disk") == (
-        0,
-        f"{second}: the venue will copy its log there\n"
-        f"warning: {second}: is on the same disk as {folder}/data; check that its own is mounted\n",
-    )
+    assert run_on(folder, "admin", "fill-disk") == (0, f"{second}: the venue will copy its log there\n")
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
     for number in (*second.glob("disk-number"), *folder.glob("data/disk-number-*")):  # as release 1.4 leaves it
         number.unlink()
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
-        assert f"warning: {second}: is on the same disk as " in venue.printed
     assert list_fills(second) == fills
 
     assert run_on(folder, "backup", str(scratch / "backup"))[0] == 0
@@ -127,6 +123,16 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
     assert f"{second}: has no copy of the log" in read_refusal(folder)[1]
     (scratch / "not mounted").rename(second)
     assert f"{second}: is not the disk that the venue has last used" in read_refusal(folder)[1]
+
+
+def test_existing_venue_with_both_logs_on_one_disk_opens_degraded(scratch: Path) -> None:
+    config = write_demo(scratch, ("settle_level = 1", f'second_disk = "{scratch}/second"'), layout="single")
+    with running_venue(scratch / "data", config) as venue:
+        wait_until(lambda: venue.run("status").stdout, lambda status: status.startswith("health: ok"))
+    with running_venue(scratch / "data", set_trial(config, False)) as venue:
+        problem = f"{scratch}/second is on the file system of the first disk"
+        status = wait_until(lambda: venue.run("status").stdout, lambda it: "degraded" in it and problem in it)
+    assert status.startswith("health: degraded")
 
 
 async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path) -> None:

@@ -200,7 +200,7 @@ async def _run_sequencer(config: ProcessConfig, service: Service) -> int:
 async def _run_committer(config: ProcessConfig, service: Service) -> int:
     process = _current_process()
     # A simulated machine has no mount points, and no access to the data directory, which says what its disk must be.
-    config = replace(config, needs_permit=False)
+    config = replace(config, needs_permit=False, is_trial=True)
     return await run_committer.run_committer(config, service, machine_of(process).disk_of(process))
 
 

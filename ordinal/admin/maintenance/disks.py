@@ -1,29 +1,31 @@
-"""`ordinal admin fill-disk`, and the checks of second disks that other repair commands need.
+"""`ordinal admin fill-disk`, and the checks of a venue's disks that a start and other repair commands need.
 
 `fill-disk` lets a venue copy its log to a new disk. It never lets the venue begin an empty log.
 """
 
 import os
 import shlex
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from exchange.hosting.local_storage import has_data, has_log, note_log_has_existed, read_stored_id
+from exchange.hosting.local_storage import explain_move, has_data, has_log, note_log_has_existed, read_stored_id
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.hosting.second_disk import accept_disk, check_usable_disk, explain_unknown_disk, is_same_disk
 from exchange.runtime.operating_system import find_user_name
 from exchange.runtime.reasons import system_reason_of
+from exchange.streams.api import LogError
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
-from ordinal.config.process_plan import committer_dir, list_committer_dirs, sequencer_dir
-from ordinal.config.venue import Venue
+from ordinal.config.process_plan import committer_dir, list_committer_dirs, list_sequencer_dirs, sequencer_dir
+from ordinal.config.venue import Process, Venue
 from ordinal.errors import UsageError
 
 
 def fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[str]:
     """Let each empty disk of a venue be filled from another one, and return a line about each disk.
 
-    Raises UsageError if no disk has anything to copy, or if one cannot be written.
+    Raises UsageError if no disk has anything to copy, or if one is retired, not mounted or cannot be written.
     """
     if not venue.processes_running("committer"):
         raise UsageError(f"{venue.file}: durability.second_disk: missing; allowed: a directory on another disk")
@@ -37,6 +39,7 @@ def fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[s
 
 
 def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[str]:
+    check_not_moved(venue, data_dir)
     copies = [(committer, committer_dir(data_dir, committer)) for committer in venue.processes_running("committer")]
     for _, directory in copies:
         if problem := explain_other_venue(str(directory), venue.id, read_stored_id(directory) or venue.id):
@@ -45,6 +48,9 @@ def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[
         names = ", ".join(str(directory) for _, directory in copies)
         remedy = "mount the disks, or restore a backup. The first start of a new venue needs no such command"
         raise UsageError(f"{data_dir}, {names}: no log to copy, so nothing was changed; {remedy}")
+    for committer, directory in copies:
+        if explain_unknown_disk(data_dir, committer.name, directory):
+            _check_separate_disk(venue, data_dir, committer)
     lines = []
     for committer, directory in copies:
         original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
@@ -108,10 +114,35 @@ def find_second_logs(venue: Venue, data_dir: Path) -> SecondDisks:
     return disks
 
 
-def list_shared_disks(venue: Venue, data_dir: Path) -> list[str]:
-    """Return a warning for each second disk whose directory is on the file system of the data directory."""
-    try:
-        shared = [each for each in list_committer_dirs(venue, data_dir) if is_same_disk(each, data_dir)]
-    except OSError:  # the start reports a directory that cannot be used
-        return []
-    return [f"warning: {each}: is on the same disk as {data_dir}; check that its own is mounted" for each in shared]
+def check_separate_disks(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if a second disk is on the file system of the log that it copies, unless this is a trial."""
+    for committer in venue.processes_running("committer"):
+        with suppress(OSError):  # whoever writes there reports a directory that cannot be used
+            _check_separate_disk(venue, data_dir, committer)
+
+
+def _check_separate_disk(venue: Venue, data_dir: Path, committer: Process) -> None:
+    directory = committer_dir(data_dir, committer)
+    original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
+    if not venue.trial and is_same_disk(directory, original):
+        problem = f"this second disk is on the file system of {original}, so one failure would lose both logs"
+        remedy = f"mount its own disk there or, if nothing is at stake, set trial = true in [venue] of {venue.file}"
+        raise UsageError(f"{directory}: {problem}; {remedy}")
+
+
+def check_not_moved(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if a move has retired a local log, or is still copying into it. Raises OSError."""
+    second_disks = list_committer_dirs(venue, data_dir)
+    for directory in (*list_sequencer_dirs(venue, data_dir), *second_disks):
+        try:
+            reason = explain_move(directory.resolve())
+        except LogError as error:
+            reason = str(error)
+        except OSError:
+            if directory not in second_disks:
+                raise
+            # The committer reports an unreadable second disk. The venue may open without that disk, so go on with the
+            # other checks.
+            continue
+        if reason:
+            raise UsageError(reason)

@@ -16,7 +16,7 @@ from exchange.runtime.files import is_directory
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import LogTimeNs
 from ordinal.admin.attribution import Attribution
-from ordinal.admin.maintenance.disks import find_second_logs
+from ordinal.admin.maintenance.disks import check_not_moved, find_second_logs
 from ordinal.config.process_plan import list_sequencer_dirs, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
@@ -41,6 +41,7 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
     """
     check_local_engine(venue, "accept-loss")
     check_own_log(venue, data_dir)
+    check_not_moved(venue, data_dir)
     if not _may_have_run(data_dir):
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = list_sequencer_dirs(venue, data_dir)

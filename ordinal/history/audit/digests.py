@@ -13,10 +13,11 @@ from typing import NamedTuple
 
 import uvloop
 
+from exchange.copying.local_backup import verify_logs
 from exchange.hosting.engine import select_engine
 from exchange.records.positions import End, Position
 from exchange.runtime.reasons import system_reason_of
-from exchange.streams.api import History, LogError
+from exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.history.audit.workers import Progress, Task
@@ -109,8 +110,9 @@ class DigestPlan:
     The constructor loads `log`, which has every record that the digests will cover. It raises UsageError if the request
     is inconsistent, CheckFailedError if the published digests omit a partition, and the errors of `read_log`.
 
-    The `tasks` raise CheckFailedError if a digest cannot be verified or continued. If the request is empty, unreadable
-    records are not an error, and their partition just gets no digest.
+    The `tasks` raise CheckFailedError if a digest cannot be verified or continued. They raise it for damage too,
+    unless the operator has accepted that. If the request is empty, a partition with removed or lost records just gets
+    no digest.
     """
 
     def __init__(self, venue: Venue, data_dir: Path, only: str | None, request: DigestRequest) -> None:
@@ -132,9 +134,14 @@ class DigestPlan:
             raise CheckFailedError(f"{unknown[0]}: has a digest, but the log has no such partition")
         if request.published:
             _check_none_omitted(request.published, only, partitions)
+        # Only the local engine can accept damage, and only a scan of its files tells which damage is accepted.
+        is_local = venue.jetstream is None
+        digest = partial(_digest_partition, log, request, LogError if is_local else HistoryRemovedError)
         self.tasks: dict[str, Task[DigestReport]] = {
-            f"{name} digest": partial(_digest_partition, log, name, durable.get(name), request) for name in partitions
+            f"{name} digest": partial(digest, name, durable.get(name)) for name in partitions
         }
+        if is_local and not request.trusted:
+            self.tasks["checksums"] = partial(_check_blocks, data_dir)
 
     def combine(self, parts: Iterable[DigestReport]) -> DigestReport:
         """Return the report for the results of `tasks`."""
@@ -183,8 +190,22 @@ def _read_time(log: History, partition: str, position: int) -> int:
     return next((record.sequencing_time for record in records), 0)
 
 
+def _check_blocks(data_dir: Path, progress: Progress) -> DigestReport:
+    """Raise CheckFailedError if a block of a local log is damaged, even one that no replay or digest reads."""
+    try:
+        verify_logs(data_dir, progress)
+    except LogError as error:
+        raise CheckFailedError(f"{error}; restore the file (docs/venue/storage.md, Damaged segments)") from error
+    return DigestReport([], [], [], [])
+
+
 def _digest_partition(
-    log: History, partition: str, durable: End | None, request: DigestRequest, progress: Progress
+    log: History,
+    request: DigestRequest,
+    tolerated: type[LogError],
+    partition: str,
+    durable: End | None,
+    progress: Progress,
 ) -> DigestReport:
     try:
         return _follow_chain(log, partition, durable, request, progress)
@@ -192,7 +213,7 @@ def _digest_partition(
         if error.retryable:
             raise
         reason = f"{partition}: {error}; use a backup that has these records, or --continue-from a later digest"
-        if request.published or request.trusted:
+        if request.published or request.trusted or not isinstance(error, tolerated):
             raise CheckFailedError(reason) from error
         return DigestReport([], [], [], [reason])
 

@@ -273,12 +273,13 @@ def audit_venue(
 def count_progress(log: History, previous: PreviousAudit | None, progress: Progress) -> Progress:
     """Wrap `progress` so that it takes positions, but reports counts of the records since the previous audit.
 
-    The name of each step must begin with its partition.
+    That applies to the steps whose names begin with a partition.
     """
 
     def report(step: str, position: int, end: int) -> None:
-        count = partial(_count_new, log, previous, step.split()[0])
-        progress(step, count(position), count(end))
+        if (partition := step.split()[0]) in log.partitions:
+            position, end = (_count_new(log, previous, partition, each) for each in (position, end))
+        progress(step, position, end)
 
     return report
 

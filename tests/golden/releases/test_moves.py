@@ -11,7 +11,7 @@ from exchange.streams.api import HistoryRemovedError
 from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
-from tests.kit.moves import Place, choose_place, move
+from tests.kit.moves import Place, choose_place, move, try_move
 from tests.ordinal.history.audit.outsider import run_reader, select_lines
 
 pytestmark = pytest.mark.long
@@ -56,6 +56,22 @@ def test_the_published_digests_of_a_release_hold_after_a_move(release: str, tmp_
     assert audit.returncode == 0, audit.stdout + audit.stderr
     (last.data / "manifest.json").touch()  # the log's clock is years ahead, so it cannot be backed up
     assert select_lines(run_reader(last.data).stdout, "digest") == select_lines(audit.stdout, "digest")
+
+
+def test_a_damaged_copy_in_a_cluster_is_found(tmp_path: Path) -> None:
+    first = unpack_venue(RELEASES[-1], "backup", tmp_path)
+    cluster = first.as_cluster("cluster", nodes=1)
+    with cluster.running_servers():
+        move(first, cluster, "--prepare")
+    with cluster.running_servers():  # at its start, a server would cut the damage off, and the move would continue
+        block = min(cluster.data.glob("n1/nats-1/jetstream/*/streams/*session/msgs/*.blk"))
+        content = bytearray(block.read_bytes())
+        content[len(content) // 3] ^= 1
+        block.write_bytes(content)
+        for options in (["--prepare"], []):
+            refused = try_move(first, cluster, *options)
+            assert (refused.returncode, "\nThe copy is damaged, " in refused.stderr) == (1, True), refused.stderr
+    assert first.read().partitions
 
 
 def test_a_lost_range_moves(tmp_path: Path) -> None:

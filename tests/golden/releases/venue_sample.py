@@ -5,6 +5,7 @@ the members and consumers keep in order to continue.
 """
 
 import asyncio
+import os
 import signal
 from hashlib import sha256
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any
 
 from ordinal import Client
 from tests.golden.releases.samples import in_the_past, write_notes
+from tests.kit.configs import adapt_to_release, set_trial
 from tests.kit.fix_client import values
 from tests.kit.joining import format_url
 from tests.kit.member_client import add_token
@@ -21,6 +23,7 @@ from tests.kit.running_venue import RunningVenue, call
 from tests.kit.waiting import wait_until
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.ordinal.history.audit.outsider import select_lines
+from tests.tidy.sources import ROOT
 
 PASSWORD = "the password of the sample"
 VIEWER = "the-token-of-a-viewer-in-the-sample"
@@ -154,7 +157,8 @@ def add_backup(place: Place) -> str:
 def add_second_disk(place: Place) -> Place:
     """Return the place with the sample's second disk. That needs an absolute path, which no stored config may have."""
     disk = f'\n[durability]\nsecond_disk = "{place.data.with_name("second-disk")}"\n'
-    return place.beside("two-disks", place.config.read_text() + disk)._replace(data=place.data)
+    config = set_trial(place.beside("two-disks", place.config.read_text() + disk).config, True)  # both are on one disk
+    return place._replace(config=adapt_to_release(config, Path(os.environ.get("PYTHONPATH") or ROOT)))
 
 
 def _write_config(sample: Path, engine: str) -> Place:

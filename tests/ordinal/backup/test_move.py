@@ -2,21 +2,27 @@
 
 import errno
 import shutil
+import time
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from exchange.hosting.engine import open_local_history
 from exchange.hosting.pending_commands import PendingCommands
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.records.positions import Position
+from exchange.runtime.times import SECOND_NS
 from exchange.streams.api import HistoryRemovedError, ignore_progress
+from exchange.streams.local.storage.move_markers import INCOMPLETE_MARKER, load_move_marker, save_move_marker
 from ordinal.backup.move import move_venue
 from ordinal.config.deployment import Deployment
 from ordinal.config.loader import load_venue
+from ordinal.errors import CheckFailedError
 from ordinal.supervisor.data_directory import write_deployment
 from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack
-from tests.kit.configs import replace_once
+from tests.kit.configs import replace_once, set_trial
 from tests.kit.moves import Place, choose_place, move, try_move
 
 pytestmark = pytest.mark.long
@@ -28,7 +34,7 @@ NOT_MOVED = "The venue has not moved, and "
 def old(tmp_path: Path) -> Place:
     release = unpack(RELEASES[-1], tmp_path)
     copy_as_data(release / "backup", tmp_path / "old")
-    return choose_place(release / "backup/config/venue.toml", tmp_path / "old")
+    return choose_place(set_trial(release / "backup/config/venue.toml", True), tmp_path / "old")
 
 
 def replace_log(place: Place, backup: str) -> None:
@@ -44,10 +50,88 @@ def refuse(old: Place, new: Place, *options: str) -> str:
     return done.stderr
 
 
+def add_second_disk(place: Place, directory: str) -> Place:
+    place.config.write_text(
+        replace_once(place.config.read_text(), ("settle_level = 1", f'second_disk = "{directory}"'))
+    )
+    return place
+
+
+def flip_bit(directory: Path | str) -> Path:
+    """Damage the oldest segment of a log, which no later round of a move reads."""
+    segment = Path(directory, "log/segment-00000001.log")
+    content = bytearray(segment.read_bytes())
+    content[len(content) // 2] ^= 1
+    segment.write_bytes(content)
+    return segment
+
+
+@pytest.mark.parametrize(("disk", "options"), [("", ["--prepare"]), ("", []), ("-2", ["--prepare"])])
+def test_the_old_log_is_not_retired_for_a_damaged_copy(old: Place, disk: str, options: list[str]) -> None:
+    new = old.as_host("new")
+    move(old, add_second_disk(new, f"{new.data}-2"), "--prepare")
+    segment = flip_bit(f"{new.data}{disk}")
+    damage, remedy, state = refuse(old, new, *options).splitlines()
+    assert f"{segment}: damaged at log offset " in damage
+    assert remedy == (
+        "The copy is damaged, so check its disks. Restore nothing, but prepare a new copy; "
+        "move that whole directory away, or choose another"
+    )
+    assert state.startswith(NOT_MOVED)
+    assert load_move_marker(new.data / "log" / INCOMPLETE_MARKER).checked_at is None
+
+
+@pytest.mark.parametrize(("hours", "is_read_again"), [(1, False), (25, True)])
+def test_the_last_run_reads_unchanged_files_again_only_after_a_day(
+    old: Place, monkeypatch: pytest.MonkeyPatch, hours: int, is_read_again: bool
+) -> None:
+    new = old.as_host("new")
+    move(old, new, "--prepare")
+    flip_bit(new.data)
+    # Date the check after the damage, which then looks like one that has not changed the file's time.
+    marker, checked_at = new.data / "log" / INCOMPLETE_MARKER, time.time_ns() + 60 * SECOND_NS
+    save_move_marker(marker, replace(load_move_marker(marker), checked_at=checked_at))
+    monkeypatch.setattr(time, "time_ns", lambda: checked_at + hours * 3600 * SECOND_NS)
+    deployments = (Deployment(load_venue(it.config, it.port_base), it.data) for it in (old, new))
+    with pytest.raises(CheckFailedError, match="The copy is damaged") if is_read_again else nullcontext():
+        move_venue(*deployments, ignore_progress)
+
+
+def test_a_second_disk_that_both_configs_name_is_left_alone(old: Place) -> None:
+    shutil.copytree(old.data, second := f"{old.data}-2")
+    new = old.beside("new", add_second_disk(old, second).config.read_text())
+    assert refuse(old, new, "--prepare").splitlines()[0] == (
+        f"{second}: has the log of {old.config}, which the venue still needs; "
+        f"leave it as it is, and choose another directory as durability.second_disk of {new.config}"
+    )
+    assert not new.data.exists()
+
+
+def test_a_new_second_disk_must_be_mounted(old: Place) -> None:
+    new = add_second_disk(old.as_host("new"), f"{old.data}-2")
+    set_trial(new.config, False)
+    assert f"{old.data}-2: this second disk is on the file system of {new.data}" in refuse(old, new, "--prepare")
+
+
+def test_no_repair_accepts_a_retired_disk(old: Place) -> None:
+    new, backup = old.as_host("new"), str(old.config.parents[1])
+    shutil.copytree(old.data, second := f"{old.data}-2")
+    move(add_second_disk(old, second), new)
+    for retired in (old.data, second):
+        for command in (["restore", backup], ["admin", "fill-disk"], ["admin", "accept-loss", "--why", "test"]):
+            done = old.run(*command)
+            assert done.returncode == 2
+            assert done.stderr.startswith(f"{retired}/log: is retired, because the venue has moved to {new.config}")
+            assert "away" not in done.stderr
+        assert not (old.data / "safe-mode.json").exists()
+        shutil.rmtree(old.data)  # the first disk is lost
+        old.data.mkdir()
+
+
 def test_a_prepared_copy_cannot_open_and_the_old_venue_is_untouched(old: Place) -> None:
     new, before = old.as_host("new"), {path: path.read_bytes() for path in old.data.glob("log/*")}
-    assert move(old, new, "--prepare").startswith("copied and verified ")
-    assert move(old, new, "--prepare").startswith("copied and verified 0 records")
+    assert move(old, new, "--prepare").startswith("copied ")
+    assert move(old, new, "--prepare").startswith("copied 0 records, and verified the whole copy; ")
     assert {path: path.read_bytes() for path in old.data.glob("log/*")} == before
     for command in (["run"], ["backup", str(old.data.with_name("backup"))], ["audit"]):
         assert "is being filled by a move, which is not complete; repeat ordinal move" in new.run(*command).stderr

@@ -10,7 +10,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.supervisor.data_directory import prepare_start
-from tests.kit.configs import write_cluster, write_demo
+from tests.kit.configs import set_trial, write_cluster, write_demo
 from tests.kit.operations import edit_config
 
 pytestmark = pytest.mark.long
@@ -81,14 +81,30 @@ def test_create_refuses_a_directory_that_a_venue_has_used(config: Path, tmp_path
     assert not (tmp_path / "disk/new-venue").exists()
 
 
-def test_config_without_an_id_needs_create_only_under_the_unit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_a_trial_without_an_id_begins_a_log_unasked(tmp_path: Path) -> None:
     config, data = write_demo(tmp_path), tmp_path / "disk"
     assert prepare_start(load_venue(config), data) == data
-    monkeypatch.setenv("ORDINAL_REQUIRE_CREATE", "1")
-    with pytest.raises(CheckFailedError):
-        prepare_start(load_venue(config), data)
+    with pytest.raises(CheckFailedError, match="a start alone does not create one"):
+        prepare_start(load_venue(set_trial(config, False)), data)
     assert run_command(["create", str(config), "--data", str(data)]) == 0
     assert prepare_start(load_venue(config), data) == data
+
+
+def test_trial_with_an_id_needs_create(config: Path, tmp_path: Path) -> None:
+    with pytest.raises(CheckFailedError, match="a start alone does not create one"):
+        prepare_start(load_venue(set_trial(config, True)), tmp_path / "unmounted")
+
+
+def test_first_start_refuses_a_second_disk_that_is_not_mounted(config: Path, tmp_path: Path) -> None:
+    edit_config(config, append=f'\n[durability]\nsecond_disk = "{tmp_path}/second"\n')
+    with pytest.raises(UsageError) as refused:
+        prepare_start(load_venue(config), None)
+    assert str(refused.value) == (
+        f"{tmp_path}/second: this second disk is on the file system of {tmp_path}/data/venue, so one failure would "
+        "lose both logs; mount its own disk there or, if nothing is at stake, "
+        f"set trial = true in [venue] of {config}"
+    )
+    assert prepare_start(load_venue(set_trial(config, True)), None) == tmp_path / "data/venue"
 
 
 def test_one_node_of_a_cluster_takes_the_permit_of_the_default_directory(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, write_demo
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, set_trial, write_demo
 
 
 def test_demo_does_not_start_another_venue(
@@ -42,11 +42,11 @@ def test_the_file_of_an_earlier_release_accepts_the_clock_unless_it_declines(
     line: str, accepts: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    write_demo(tmp_path, ("[venue]\n", f"[venue]\n{line}\n"))
+    set_trial(write_demo(tmp_path, ("[venue]\n", f"[venue]\n{line}\n")), False)
     started = []
     monkeypatch.setattr("ordinal.cli.init_command.serve_venue", lambda venue, *_, **__: started.append(venue))
     assert run_command(["demo"]) == 0
-    assert [venue.accept_clock for venue in started] == [accepts]
+    assert [(venue.accept_clock, venue.needs_permit) for venue in started] == [(accepts, False)]
 
 
 @pytest.mark.parametrize("template", ["spot", "prediction"])

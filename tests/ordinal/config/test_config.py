@@ -111,7 +111,7 @@ def test_a_port_moved_out_of_range_is_rejected() -> None:
     ("replacements", "expected"),
     [
         ([('name = "demo"', 'nmae = "demo"')], [
-            'venue.toml: venue.nmae: no such key; allowed: name, id, data_dir, comp_id, engine, layout, '
+            'venue.toml: venue.nmae: no such key; allowed: name, id, data_dir, trial, comp_id, engine, layout, '
             'credentials, host, '
             "port_base, day_end, time_zone, session_reset, plain_tcp, accept_clock, message_log, require_credit_check, "
             "self_trade_prevention, http_hosts, cors_origins, public_host, public_url, trusted_proxies",

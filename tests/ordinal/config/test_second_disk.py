@@ -11,7 +11,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.errors import CheckFailedError, ConfigError
 from ordinal.supervisor.data_directory import prepare_start
-from tests.kit.configs import write_cluster, write_demo
+from tests.kit.configs import set_trial, write_cluster, write_demo
 from tests.kit.operations import edit_config
 from tests.kit.own_data import write_venue
 
@@ -66,6 +66,15 @@ def test_fill_disk_never_permits_an_empty_venue(tmp_path: Path, capsys: pytest.C
     assert "no log to copy, so nothing was changed" in capsys.readouterr().err
     with pytest.raises(CheckFailedError):
         prepare_start(load_venue(config), data)
+
+
+def test_fill_disk_refuses_a_bare_mount_point(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    config, data = set_trial(write_venue(tmp_path, disks=2), False), tmp_path / "data"
+    data.mkdir()
+    (data / "has-run").touch()
+    assert run_command(["admin", str(config), "fill-disk", "--data", str(data)]) == 2
+    assert f"this second disk is on the file system of {data}" in capsys.readouterr().err
+    assert list(tmp_path.rglob("disk-number*")) == []
 
 
 def test_create_leaves_a_lost_first_disk_to_fill_disk(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

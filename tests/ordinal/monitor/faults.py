@@ -295,6 +295,7 @@ ON_ONE_HOST = (
         STOP_APPENDING,
     ),
     failed("sequencer log LOG_DAMAGED", change("sequencer", damage=["segment 2"])),
+    degraded("committer-2 DISK_SHARED", change("committer-2", shares_disk=True)),
     degraded("committer-2 DISK_LOW", change(lambda it: it["committer-2"].follower, free_bytes=1024)),
     degraded(
         "committer-2 DISK_FULL",

@@ -89,7 +89,7 @@ class Site:
         secret: str = "1" * 32,
     ) -> None:
         text = f'[venue]\nname = "{name}"\ncomp_id = "ORDINAL"\nengine = "jetstream"\ncredentials = "secrets.toml"\n'
-        text += f"[jetstream]\nreplicas = {replicas}\n{jetstream}\n"
+        text += f"trial = true\n[jetstream]\nreplicas = {replicas}\n{jetstream}\n"
         for node in (*servers, *plain_nodes):
             text += f'[node.{node}]\nhost = "127.0.0.1"\n'
             text += f"nats_port = 904{node[1]}\nroute_port = 905{node[1]}\n" if node in servers else ""

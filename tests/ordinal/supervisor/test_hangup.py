@@ -27,6 +27,7 @@ from tests.tidy.sources import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
 
 SMALL_VENUE = """
+venue.trial = true
 instrument = [{ symbol = "ALFA", tick = "1", lot = "1", largest_order = 1 }]
 participant = [{ name = "FIRM" }]
 session = [{ comp_id = "FIRM-1", participant = "FIRM" }]

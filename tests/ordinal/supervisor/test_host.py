@@ -20,6 +20,9 @@ _PUBLISHING = "    def _publish(self) -> None:\n"
 _SUBMITTING = "        service.report(status)\n"
 _CHECKING = "    writer = VenueWriter(venue, data_dir)\n"
 EVERY_ROLE = """
+[venue]
+trial = true
+
 [partition.sym-1]
 home = "all"
 

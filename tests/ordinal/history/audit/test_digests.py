@@ -10,9 +10,11 @@ import pytest
 
 from exchange.copying.local_backup import verify_logs
 from exchange.hosting.engine import open_local_history
+from exchange.hosting.local_storage import find_unaccepted_damage
 from exchange.records.codec import encode
 from exchange.records.trading import trade_tape
 from exchange.records.trading.order_entry import Side
+from exchange.streams.access import Access
 from exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
 from exchange.streams.local.storage.disk import DISK
 from exchange.streams.local.storage.log_table import SegmentIndex
@@ -259,10 +261,14 @@ def test_digests_end_at_the_durable_end(ordinal: Command, monkeypatch: pytest.Mo
     )  # fmt: skip
 
 
-async def fill_segments() -> None:
+async def fill_segments(partition: str = "sym-1") -> None:
     """Seal two segments with malformed orders."""
-    async with sequencer(DATA.absolute(), sealed_log.LIMITS), client(DATA.absolute(), "writer") as writer:
-        publication = writer.publication("sym-1", "orders/A/1", None, from_end=True)
+    data, access = DATA.absolute(), (Access("writer", partition, ("*",), ("orders/*",)),)
+    async with (
+        sequencer(data, sealed_log.LIMITS, partitions=(partition,), access=access),
+        client(data, "writer") as writer,
+    ):
+        publication = writer.publication(partition, "orders/A/1", None, from_end=True)
         await publication.wait_open()
         for _ in range(90):
             publication.stage([bytes(40_000)] * 2)
@@ -273,6 +279,19 @@ def digest_sym_1(request: DigestRequest) -> DigestReport:
     """Compute the digest without the replay, which would need a checkpoint."""
     plan = DigestPlan(load_venue(Path("venue.toml")), DATA, "sym-1", request)
     return plan.combine(task(lambda *_: None) for task in plan.tasks.values())
+
+
+def test_damage_that_no_replay_reads_fails_the_audit_until_it_is_accepted(ordinal: Command) -> None:
+    asyncio.run(fill_segments("session"))
+    content = bytearray(SEGMENT.read_bytes())
+    content[len(content) // 2] ^= 1
+    SEGMENT.write_bytes(content)
+    for line in ("audit", "audit session"):
+        code, output = ordinal(line)
+        assert (code, f"{SEGMENT}: damaged at log offset " in output) == (1, True), output
+    find_unaccepted_damage(DATA.absolute(), SEGMENT.absolute()).accept()
+    code, output = ordinal("audit session")
+    assert (code, "no digest: session: " in output) == (0, True), output
 
 
 def test_archives_keep_the_digests_and_removal_needs_a_later_one(ordinal: Command) -> None:
