@@ -31,7 +31,9 @@ def read_signed_fields(signed: bytes) -> list[Field]:
 
 def read_extension(extensions: bytes | None, identifier: bytes) -> list[Field]:
     """Return the items of the extension with this object identifier, whose value is a sequence, or else []."""
-    for _, extension in split_der(split_der(extensions)[0][1]) if extensions else ():
+    if not extensions:
+        return []
+    for _, extension in split_der(split_der(extensions)[0][1]):
         (_, found), *_, (_, value) = split_der(extension)
         if found == identifier:
             return split_der(split_der(value)[0][1])

@@ -29,7 +29,8 @@ _STORED_CHARACTERS = 2_000
 _FINAL_CODES = ("rejected", "outcome_unknown", "internal_error")
 """The error codes with which a request may have been recorded in the log. A retry gets the same error again.
 
-A request that fails with any other code has changed nothing, so its key is freed and a retry runs.
+A request that fails with any other code has changed nothing, or has only revoked a token. So its key is freed, and a
+retry runs.
 """
 _URGENT_S = 1.0
 """An urgent command's timeout for storing its key, and again for storing its outcome."""

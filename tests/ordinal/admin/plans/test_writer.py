@@ -14,14 +14,17 @@ import pytest
 from msgspec import structs
 
 from exchange.hosting import releases
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
 from exchange.records.codec import encode
 from exchange.records.trading import news
 from exchange.records.trading.entities import Instrument, Participant, Session, Token
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.reference_data import (
     LimitSet,
     ParticipantSet,
     ResultAnnounced,
+    ResultWithdrawn,
     SafeModeSet,
     decode_reference_data,
 )
@@ -39,6 +42,7 @@ from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_pee
 from ordinal.admin.plans.plan import Wanted
 from ordinal.admin.plans.rules import adopt_latest_rules
 from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.results import halted_results
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.client import AdminClient, ApiError, Apply
@@ -661,6 +665,33 @@ async def test_revocation_needs_a_choice_for_the_staff_tokens_that_descend_from_
         for name, also_revoke in (("ops", None), ("typo", "all")):
             with pytest.raises(ApiError, match=f"^not_found: no token {name}"):
                 await ana.revoke_token(name, also_revoke=also_revoke)
+
+
+async def test_halt_that_follows_a_result_in_the_log_or_is_pending_withdraws_it(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fetch_halted(*_: object) -> set[str]:
+        return {"ALFA", "BETA"}
+
+    async def halt(symbol: str) -> None:
+        await peer.publish("sym-1", "emergency/operator", [encode(InstrumentHalted(symbol, "user:bo", "wrong"))])
+
+    monkeypatch.setattr(halted_results, "fetch_halted", fetch_halted)  # no matcher runs
+    async with running(engine, tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            state = await writer.claim(peer)
+            await peer.open("sym-1", "emergency/operator")
+            await halt("BETA")
+            await writer.commit(peer, [ResultAnnounced(it, "1", 2) for it in ("ALFA", "BETA", "GAMA")])
+            await writer.reconcile(peer)
+            await halt("ALFA")
+            await PendingCommands(tmp_path).add([PendingCommand(InstrumentHalted("GAMA", "user:cy", ""), None, 1)])
+            assert await halted_results.plan_withdrawals(peer, state) == [
+                ResultWithdrawn("ALFA", "1", 2, who="user:bo", why="wrong"),
+                ResultWithdrawn("GAMA", "1", 2, who="user:cy"),
+            ]
 
 
 async def test_colleagues_with_sudo_share_their_idempotency_keys(

@@ -9,7 +9,7 @@ from exchange.reference.venue_state import VenueState
 from ordinal.admin.results.halted_results import find_halts
 from tests.kit.records import records_lost
 
-RESULT = ResultAnnounced("RAIN", "1", 100, "user:ana", "it rained")
+RESULT = ResultAnnounced("RAIN", "1", 100, who="user:ana")
 HALT = InstrumentHalted("RAIN", "user:bo", "wrong result")
 LOGS: dict[str, tuple[list[Payload], bool]] = {
     "halt after the result": ([RESULT, HALT], True),
@@ -17,9 +17,9 @@ LOGS: dict[str, tuple[list[Payload], bool]] = {
     "halt of another contract": ([RESULT, InstrumentHalted("SNOW", "user:bo", "")], False),
     "restore": ([RESULT, records_lost()], False),
     "halt after a restore": ([RESULT, records_lost(), HALT], True),
-    "payment held since": ([RESULT, HALT, PaymentHeld("RAIN", "1", 100, "user:ana", "it rained")], True),
-    "payment postponed since": ([RESULT, HALT, ResultAnnounced("RAIN", "1", 200, "user:ana", "it rained")], True),
-    "result replaced since": ([RESULT, HALT, ResultAnnounced("RAIN", "0", 200, "user:ana", "it rained")], False),
+    "payment held since": ([RESULT, HALT, PaymentHeld("RAIN", "1", 100, who="user:ana")], True),
+    "payment postponed since": ([RESULT, HALT, ResultAnnounced("RAIN", "1", 200, who="user:ana")], True),
+    "result replaced since": ([RESULT, HALT, ResultAnnounced("RAIN", "0", 200, who="user:ana")], False),
     "withdrawn and announced again": ([RESULT, HALT, ResultWithdrawn("RAIN", "1", 100), RESULT], False),
 }
 
