@@ -337,11 +337,16 @@ class TapeWriter:
         """
         last, display = self._last, _find_display(order)
         if isinstance(last, OrderChange) and last.order_position == order.position:
-            self._outputs[-1] = self._destination, encode(structs.replace(last, display=display, ends_event=True))
+            self._rewrite_last(structs.replace(last, display=display, ends_event=True))
         elif isinstance(last, Trade):  # this order is the taker
-            self._outputs[-1] = self._destination, encode(structs.replace(last, taker_display=display, ends_event=True))
+            self._rewrite_last(structs.replace(last, taker_display=display, ends_event=True))
         elif display is not None:
             self.write_displayed(order)
+        elif isinstance(last, OrderChange) and not last.ends_event:  # a market order has met its own in an auction
+            self._rewrite_last(structs.replace(last, ends_event=True))
+
+    def _rewrite_last(self, record: TapeRecord) -> None:
+        self._last, self._outputs[-1] = record, (self._destination, encode(record))
 
     def write_displayed(self, order: Order) -> None:
         """Write an OrderDisplayed for an order in the book. It is not a report, so `ordinal` does not advance."""

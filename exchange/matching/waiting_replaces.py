@@ -7,9 +7,11 @@ back when their funds arrive.
 As after a refused replace, a stop order keeps its prices.
 """
 
+from collections.abc import Iterator
+
 from msgspec import structs
 
-from exchange.matching.budgets import Credit
+from exchange.matching.budgets import Credit, ParkedRequest
 from exchange.matching.live_orders import LiveOrders
 from exchange.matching.market import Market
 from exchange.matching.order_book import Order
@@ -20,13 +22,17 @@ from exchange.records.trading.order_entry import NewOrder, OrderAttributes, Repl
 from exchange.records.trading.trade_tape import CancelReason
 
 
+def takes_risk_away(credit: Credit, order: Order, request: ReplaceOrder) -> bool:
+    """Return whether a valid cancel/replace is stricter than its order, or than a request for it that waits."""
+    bounds = _select_bounds(order, request)
+    return _bind(order.attributes, bounds) != order.attributes or any(_bind_parked(credit, order, bounds))
+
+
 def retreat(market: Market, live: LiveOrders, tape: TapeWriter, order: Order, request: ReplaceOrder) -> None:
     """Apply the half of a valid cancel/replace that takes risk away. The replace has just arrived, and is parked."""
-    current = order.attributes
-    if current.order_type not in (LIMIT, MARKET_TO_LIMIT):
-        request = structs.replace(request, price=None)
-    _bind_earlier_requests(market.credit[order.participant], order, request, tape.cause)
-    if market.is_parked(order) or (bound := _bind(current, request)) == current:
+    credit, current, bounds = market.credit[order.participant], order.attributes, _select_bounds(order, request)
+    credit.parked.update({parked.position: parked for parked in _bind_parked(credit, order, bounds)})
+    if market.is_parked(order) or (bound := _bind(current, bounds)) == current:
         return
     if bound.quantity <= order.cum_qty:
         live.cancel(order, CancelReason.REPLACE_REFUSED, ends_event=True)
@@ -40,16 +46,23 @@ def retreat(market: Market, live: LiveOrders, tape: TapeWriter, order: Order, re
     tape.write_retreated(order)
 
 
-def _bind_earlier_requests(credit: Credit, order: Order, latest: ReplaceOrder, latest_position: int) -> None:
-    for position, parked in credit.parked.items():
-        if parked.order_position != order.position or position == latest_position:
+def _select_bounds(order: Order, request: ReplaceOrder) -> ReplaceOrder:
+    has_limit = order.attributes.order_type in (LIMIT, MARKET_TO_LIMIT)
+    return request if has_limit else structs.replace(request, price=None)
+
+
+def _bind_parked(credit: Credit, order: Order, bounds: ReplaceOrder) -> Iterator[ParkedRequest]:
+    """Yield the order's parked requests that exceed `bounds`, with their new terms."""
+    for parked in credit.parked.values():
+        if parked.order_position != order.position:
             continue
         request = parked.request
         if isinstance(request, NewOrder):
-            request = structs.replace(request, attributes=_bind(request.attributes, latest))
+            request = structs.replace(request, attributes=_bind(request.attributes, bounds))
         else:
-            request = _bind(request, latest)
-        credit.parked[position] = structs.replace(parked, request=request)
+            request = _bind(request, bounds)
+        if request != parked.request:
+            yield structs.replace(parked, request=request)
 
 
 def _bind[Terms: (OrderAttributes, ReplaceOrder)](terms: Terms, latest: ReplaceOrder) -> Terms:

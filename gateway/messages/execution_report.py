@@ -108,15 +108,15 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
 }
 """Tags 378 and 58 for each kind of unsolicited cancel."""
 
-# ExecRestatementReason(378): 1 is GT Renewal, without a corporate action. 5 is Partial Decline of OrderQty, and 8
-# is Market Option. 3, Repricing of Order, would fail an engine that validates with our published dictionaries.
+# ExecRestatementReason(378): 1 is GT Renewal, without a corporate action. 5 is Partial Decline of OrderQty, and 99
+# is Other. 3, Repricing of Order, would fail an engine that validates with our published dictionaries.
 _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
     OrderRestated: "378=1\x01",
     OrderTriggered: "636=Y\x01378=99\x0158=TRIGGERED: a trade reached the stop price\x01",
     OrderReduced: "378=5\x0158=SELF_TRADE: decremented instead of trading with an order of its owner\x01",
     OrderCapped: "378=5\x0158=NOTIONAL_TOO_LARGE: lowered to the position that is left to close\x01",
     OrderRestricted: "378=5\x0158=REPLACE_REFUSED: lowered to the quantity of the refused replace\x01",
-    OrderRetreated: "378=8\x0158=REPLACE_WAITS: took the stricter terms of a replace that waits for funds\x01",
+    OrderRetreated: "378=99\x0158=REPLACE_WAITS: took the stricter terms of a replace that waits for funds\x01",
 }
 """ExecRestatementReason(378) and any further fields for each kind of restatement, which has ExecType(150)=D."""
 

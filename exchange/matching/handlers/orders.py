@@ -43,7 +43,7 @@ from exchange.matching.quotas import ORDER_RECORDS, Work
 from exchange.matching.refused_replaces import count_allowed_lots
 from exchange.matching.tape_writer import TapeWriter
 from exchange.matching.volatility import note_replace
-from exchange.matching.waiting_replaces import retreat
+from exchange.matching.waiting_replaces import retreat, takes_risk_away
 from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.trading.credit import BlockOrders
 from exchange.records.trading.order_entry import (
@@ -209,12 +209,10 @@ class OrderHandler:
             obstacle = self._try_replace(source, request, target, parked.position if parked else self._tape.cause)
         if obstacle is MUST_WAIT:
             assert target is not None
-            may_retreat = parked is None and self._market.rules.waiting_replace_retreats
-            may_retreat = may_retreat and self._is_valid_change(source, request, target)
-            parked = parked or self._build_parked(source, request, target.order.position)
-            obstacle = self._credit.park(source.participant, parked)
-            if obstacle is None and may_retreat:
-                retreat(self._market, self._live, self._tape, target.order, request)
+            if parked is None:
+                obstacle = self._begin_wait(source, request, target)
+            else:
+                obstacle = self._credit.park(source.participant, parked)
         if obstacle is not None:
             self._reject_change(source, request, target, obstacle, parked)
 
@@ -371,6 +369,27 @@ class OrderHandler:
             if instrument.must_run_stops:
                 self._stops.run(instrument)
         return obstacle
+
+    def _begin_wait(self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder) -> Reject | None:
+        """Park a cancel/replace that has just arrived, and apply its retreat. Or return why it must be rejected."""
+        market, order = self._market, target.order
+        retreats = (
+            market.rules.waiting_replace_retreats
+            and self._is_valid_change(source, request, target)
+            and takes_risk_away(market.credit[order.participant], order, request)
+        )
+        # A replace behind an earlier request for its order is checked only after the wait. But its terms are about to
+        # apply, and must not take the order outside the band.
+        if retreats and self._has_parked_request(order):
+            terms, instrument = _drop_repeats(request, order.attributes), market.instruments[request.symbol]
+            attributes = _merge_attributes(order, terms)
+            is_plain, stays = _is_plain(attributes, instrument), order.keeps_priority(attributes)
+            if reject := self._limits.check(source, terms, attributes, instrument, is_plain, None, order, stays):
+                return reject
+        reject = self._credit.park(source.participant, self._build_parked(source, request, order.position))
+        if reject is None and retreats:
+            retreat(market, self._live, self._tape, order, request)
+        return reject
 
     def _is_valid_change(self, source: OrderSource, request: ReplaceOrder, target: ResolvedOrder) -> bool:
         """Return whether a cancel/replace identifies a live order, and is valid in itself.

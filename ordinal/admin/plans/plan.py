@@ -318,7 +318,6 @@ class _Planner:
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
-        self._plan.notes += _describe_reference(old, new, forgets_trades=bool(halting))
 
     def _delist(self, symbol: str) -> None:
         self._problems += check_one_of("instrument", symbol, self._state.instruments)
@@ -477,14 +476,6 @@ class _Planner:
             )
             if old is None or old.password_hash != password_hash:
                 self._plan.records.append(SessionSet(session, password_hash))
-
-
-def _describe_reference(old: Instrument, new: Instrument, forgets_trades: bool) -> list[str]:
-    """Return a note if the price band will be centered on another price than the operator may expect."""
-    if new.price_band is None or not forgets_trades or new.reference_price != old.reference_price:
-        return []
-    effect = "is off" if new.reference_price is None else f"measures from {new.reference_price}"
-    return [f"the price band of {new.symbol} {effect} until its next trade; set a current reference_price"]
 
 
 def _describe_closing(old: Instrument | None, new: Instrument, now: UtcSeconds) -> list[str]:

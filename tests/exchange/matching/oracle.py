@@ -867,26 +867,28 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape.append(self.end_entry(order))
         return tape + self.execute_stops(self.instruments[order.symbol])
 
-    def retreat(self, order: SlowOrder, request: ReplaceOrder) -> list[Any]:
-        """Apply the stricter limit and the lower total of a replace that has begun to wait."""
+    def overrule(self, order: SlowOrder, request: ReplaceOrder, terms: Any) -> dict[str, int]:
+        """Return the limit and the total of a replace that must wait, where they are stricter than `terms`."""
         is_named = book_of(order) == book_of(request) and self.identifies(request, order)
         if not is_named or request.units != order.units or self.is_wrong_in_itself(request, order):
-            return []
+            return {}
         price = request.price if order.order_type in (LIMIT, MARKET_TO_LIMIT) else None
+        is_larger = None not in (request.quantity, terms.quantity) and terms.quantity > request.quantity
+        is_bolder = None not in (price, terms.price) and sign(order.side) * (price - terms.price) > 0
+        return ({"quantity": request.quantity} if is_larger else {}) | ({"price": price} if is_bolder else {})
 
-        def bind(terms: Any) -> dict[str, int]:
-            """Return the terms that the replace overrules."""
-            is_larger = None not in (request.quantity, terms.quantity) and terms.quantity > request.quantity
-            is_bolder = None not in (price, terms.price) and sign(order.side) * (price - terms.price) > 0
-            return ({"quantity": request.quantity} if is_larger else {}) | ({"price": price} if is_bolder else {})
+    def list_waiting(self, order: SlowOrder) -> list[tuple[Any, Any]]:
+        """Return the requests for an order that wait, each with its terms."""
+        waiting = [it for it in self.parked_of(order.participant) if it.order_position == order.position]
+        return [(it, getattr(it.request, "attributes", it.request)) for it in waiting]
 
-        for parked in self.parked_of(order.participant)[:-1]:
-            if parked.order_position == order.position:
-                terms = getattr(parked.request, "attributes", parked.request)
-                bound = structs.replace(terms, **bind(terms))
-                self.reached["earlier request is bound"] += bound != terms
-                parked.request = bound if terms is parked.request else structs.replace(parked.request, attributes=bound)
-        if order.place == Place.PARKED or not (changes := bind(order)):
+    def retreat(self, order: SlowOrder, request: ReplaceOrder) -> list[Any]:
+        """Apply the stricter limit and the lower total of a replace that has begun to wait."""
+        for parked, terms in self.list_waiting(order):
+            bound = structs.replace(terms, **self.overrule(order, request, terms))
+            self.reached["earlier request is bound"] += bound != terms
+            parked.request = bound if terms is parked.request else structs.replace(parked.request, attributes=bound)
+        if order.place == Place.PARKED or not (changes := self.overrule(order, request, order)):
             return []
         if changes.get("quantity", order.quantity) <= order.cum_qty:
             return self.cancel_each([order], CancelReason.REPLACE_REFUSED)
@@ -1225,6 +1227,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         order = self.find_target(participant, request)
         awaited = [parked.order_position for parked in self.parked_of(participant) if self.released is None]
         if isinstance(request, ReplaceOrder) and order is not None and order.position in awaited:
+            if any(
+                self.overrule(order, request, it) for it in (order, *(terms for _, terms in self.list_waiting(order)))
+            ):
+                yield from self.validate_new_terms(order, request)
             yield MUST_WAIT
         if isinstance(request, ReplaceOrder) and request.symbol in self.instruments:
             instrument = self.instruments[request.symbol]
@@ -1244,17 +1250,21 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if self.resolve(participant, request) is None and request.orig_cl_ord_id not in current_ids:
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
-            new = self.draft_replacement(order, request)
-            yield from self.validate_replacement(order, request)
-            if self.loses_priority(order, new):
-                yield from validate_phase(new, instrument.phase)
-                yield from self.validate_prices(new)
-                yield from self.validate_minimum(new, new.quantity - order.quantity)
-                yield from self.validate_limits(new, is_counted=False)
-                yield from self.validate_position(new, new.quantity - order.quantity)
+            yield from self.validate_new_terms(order, request)
+            if self.loses_priority(order, new := self.draft_replacement(order, request)):
                 yield from self.validate_credit(new, order)
-            elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
-                yield from self.validate_minimum(new, new.quantity - order.quantity)
+
+    def validate_new_terms(self, order: SlowOrder, request: ReplaceOrder) -> Iterator[RejectReason]:
+        new = self.draft_replacement(order, request)
+        yield from self.validate_replacement(order, request)
+        if self.loses_priority(order, new):
+            yield from validate_phase(new, self.instruments[order.symbol].phase)
+            yield from self.validate_prices(new)
+            yield from self.validate_minimum(new, new.quantity - order.quantity)
+            yield from self.validate_limits(new, is_counted=False)
+            yield from self.validate_position(new, new.quantity - order.quantity)
+        elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
+            yield from self.validate_minimum(new, new.quantity - order.quantity)
 
     def validate_replacement(
         self, order: SlowOrder, request: ReplaceOrder, may_have_expired: bool = False

@@ -274,6 +274,8 @@ def state_entry_ends(records: list[Any]) -> list[Any]:
             tape[-1] = structs.replace(last, display=record.display, ends_event=True)
         elif record.display is not None:
             tape.append(OrderDisplayed(*record.head, order.position, order.symbol, order.side, *record.display))
+        elif isinstance(last, OrderChange):
+            tape[-1] = structs.replace(last, ends_event=True)
     return tape
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.rules import Rules
-from tests.exchange.matching.auction_venue import Venue
-from tests.kit.records import participant_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.exchange.matching.auction_venue import Venue, describe, stream_of
+from tests.kit.records import new_order, participant_set
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL
 
 
 def open_venue(mode, phase="OPENING_AUCTION", **listing):
@@ -75,3 +75,11 @@ def test_at_the_close_order_is_checked_when_it_joins():
     venue.order("A", SELL, 1, 100)
     assert venue.order("B", BUY, 1, 100, TimeInForce.AT_THE_CLOSE) == ["Accepted B"]
     assert venue.set_phase("CLOSING_AUCTION") == ["CLOSING_AUCTION", "SELF_TRADE B"]
+
+
+def test_market_order_that_is_not_displayed_ends_its_event_with_the_cancel():
+    """Market data publishes nothing while an event is open."""
+    venue = open_venue("cancel_oldest")
+    venue.order("A", SELL, 5, 100)
+    tape = venue.put(stream_of("B"), new_order("B", BUY, quantity=9, price=None, order_type=MARKET))
+    assert [(describe(it), it.ends_event) for it in tape] == [("Accepted B", False), ("SELF_TRADE A", True)]

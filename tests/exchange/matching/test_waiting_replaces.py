@@ -4,6 +4,7 @@ import pytest
 
 from exchange.records.trading.rules import Rules
 from tests.exchange.matching.credit_market import CreditMarket, texts
+from tests.kit.records import instrument_set
 from tests.kit.symbol_partition import BUY, SELL
 
 
@@ -76,3 +77,18 @@ def test_replace_that_is_wrong_in_itself_changes_nothing(market, of, lots, price
     replace(market, "B", "A", 100, 1_000)
     replace(market, "C", of, lots, price)
     assert list_bids(market) == [("A", 10, 1_000)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "lots", "price", "reason"),
+    [
+        ({"price_band": "5", "reference_price": "10"}, 100, 1, "PRICE_OUTSIDE_BAND"),
+        ({"min_notional": "50"}, 1, 1_000, "NOTIONAL_TOO_SMALL"),
+    ],
+)
+def test_replace_behind_another_cannot_take_its_order_past_a_limit(market, keys, lots, price, reason):
+    market.put("refdata", instrument_set("ALFA", **keys))
+    market.enter("x", BUY, 10, 1_001)
+    market.enter("y", SELL, 10, 1_001)
+    replace(market, "B", "A", 100, 1_000)
+    assert replace(market, "C", "B", lots, price) == [reason, "REPLACE_REFUSED A", "CREDIT_UNAVAILABLE"]

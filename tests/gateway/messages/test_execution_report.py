@@ -212,7 +212,7 @@ BODIES = [
      "378=5|58=REPLACE_REFUSED: lowered to the quantity of the refused replace|"),
     (RETREATED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
-     "378=8|58=REPLACE_WAITS: took the stricter terms of a replace that waits for funds|"),
+     "378=99|58=REPLACE_WAITS: took the stricter terms of a replace that waits for funds|"),
     (amend(UNSOLICITED, reason=CancelReason.REPLACE_REFUSED), "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
      "378=8|58=REPLACE_REFUSED: the order could have traded on terms that the refused replace does not allow|"),

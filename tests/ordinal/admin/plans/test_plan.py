@@ -20,7 +20,7 @@ from exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.rules import Rules
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.plans.plan import Plan, Wanted, find_missing_ledger_records, find_missing_records, plan_changes
 from ordinal.config import entity_checks
@@ -327,13 +327,6 @@ def test_closing_time_is_one_instant_however_it_is_written() -> None:
     for text in ("2027-03-01T17:00:00", "2027-03-01", '"2027-02-30T17:00:00Z"', '"9999-03-01T17:00:00Z"'):
         with pytest.raises(InvalidKeysError, match="is not allowed; allowed: an RFC 3339 time with its offset"):
             instrument("RAIN", **tomllib.loads(f"closes_at = {text}"))
-
-
-@pytest.mark.parametrize(("price", "effect"), [(None, "is off"), ("50", "measures from 50")])
-def test_new_tick_says_what_the_price_band_then_measures_from(log: Log, price: str | None, effect: str) -> None:
-    log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", reference_price=price),)), rules=LATEST_RULES))
-    plan = log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", tick="0.05"),))))
-    assert plan.notes == [f"the price band of DLTA {effect} until its next trade; set a current reference_price"]
 
 
 def test_new_keys_and_values_wait_for_their_rules_and_old_values_do_not(
