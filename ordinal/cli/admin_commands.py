@@ -281,7 +281,9 @@ async def add_participant(
     admin: AdminClient,
     name: Annotated[str, typer.Argument(metavar="NAME", help="Such as DUNE.")],
     user_partition: Annotated[str, typer.Option(help="Where its reports are sequenced.")] = DEFAULT_USER_PARTITION,
-    credit_check: Annotated[bool, typer.Option("--credit-check", help="Limit its orders to its ledger funds.")] = False,
+    credit_check: Annotated[
+        bool | None, typer.Option(help="Limit its orders to its ledger funds. Default: the venue's, on with a ledger.")
+    ] = None,
     max_notional: Annotated[str | None, typer.Option(help="Largest value of an order, in its quote asset.")] = None,
     max_open_orders: Annotated[int | None, typer.Option(help="Most open orders in each symbol partition.")] = None,
     self_trade_prevention: Annotated[
@@ -299,7 +301,7 @@ async def add_participant(
         "max_notional": max_notional,
         "max_open_orders": max_open_orders,
         "self_trade_prevention": self_trade_prevention,
-        **({"credit_check": True} if credit_check else {}),
+        **({} if credit_check is None else {"credit_check": credit_check}),
     } | _parse_assignments(Participant, options or ())
     _read_table(Participant, f"participant[{name}]", table)
     return await admin.add_participant(name, table | ({"confirm": True} if confirm else {}), why)

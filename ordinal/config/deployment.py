@@ -61,7 +61,7 @@ def resolve_deployment(venue: Venue, data_dir: Path) -> Deployment:
     tokens = {hash_token(sha256): token for sha256, token in venue.tokens.items()}
     venue = replace(venue, password_hashes={}, tokens=tokens, secrets=secrets, credentials_file=None)
     venue = replace(venue, instruments=(), participants=(), accounts=(), sessions=(), assets=(), bot_instruments=())
-    return Deployment(replace(venue, instrument_defaults=None), data_dir)
+    return Deployment(replace(venue, instrument_defaults=None, unstated_checks=frozenset()), data_dir)
 
 
 def encode_deployment(deployment: Deployment) -> str:

@@ -92,6 +92,7 @@ class VenueFacts:
     monitors: tuple[str, ...]
     """The processes that serve the member API."""
     requires_credit_check: bool = False
+    checks_new_members: bool = False
     self_trade_prevention: str | None = None
     """The self-trade prevention mode for participants that set none of their own."""
     booked_scales: Mapping[str, int] = field(default_factory=dict)

@@ -269,7 +269,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
     calendar = structs.replace(read_table(Calendar, days), schedule=schedule)
     indexers = [Process(name_indexer(node), (Role(INDEXER),), {}, "unix", node=node) for node in nodes]
     proxy = read_proxy_keys(venue.public_url, venue.trusted_proxies, errors)
-    return Venue(
+    read = Venue(
         file=Path(errors.file),
         name=venue.name,
         id=venue.id,
@@ -293,7 +293,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         accounts=accounts,
         accept_clock=venue.accept_clock,
         message_log=venue.message_log,
-        require_credit_check=venue.require_credit_check,
+        require_credit_check=bool(venue.require_credit_check),
         self_trade_prevention=venue.self_trade_prevention,
         instrument_defaults=defaults,
         tls=tls,
@@ -308,6 +308,17 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         jetstream=jetstream,
         nodes=nodes,
     )
+    return read if venue.require_credit_check else _add_credit_default(read, text, venue.require_credit_check is None)
+
+
+def _add_credit_default(venue: Venue, text: Mapping[str, Any], is_wanted: bool) -> Venue:
+    """Turn the credit check on for the participants that omit the key, if that `is_wanted` and the venue can check."""
+    unstated = frozenset(it["name"] for it in text.get("participant", ()) if "credit_check" not in it)
+    venue = replace(venue, unstated_checks=unstated)
+    if not (is_wanted and venue.supports_credit):
+        return venue
+    checked = (structs.replace(it, credit_check=True) if it.name in unstated else it for it in venue.participants)
+    return replace(venue, participants=tuple(checked), checks_new_members=True)
 
 
 def _read_instrument_defaults(

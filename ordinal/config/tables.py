@@ -51,7 +51,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     plain_tcp: bool = False
     accept_clock: bool | None = None
     message_log: bool = True
-    require_credit_check: bool = False
+    require_credit_check: bool | None = None
     self_trade_prevention: SelfTradePrevention | None = None
     http_hosts: Annotated[
         tuple[Annotated[str, matching(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")], ...],

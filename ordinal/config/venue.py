@@ -109,6 +109,10 @@ class Venue:
     """Whether Day orders outlast midnight, which must not disturb a game or a test. Only their code sets this."""
     message_log: bool = True
     require_credit_check: bool = False
+    checks_new_members: bool = False
+    """Whether a new participant is credit-checked unless its table says otherwise."""
+    unstated_checks: frozenset[str] = frozenset()
+    """The names of the participants whose tables omit `credit_check`, which a Participant cannot show."""
     self_trade_prevention: str | None = None
     instrument_defaults: InstrumentDefaults | None = None
     """The `[instrument_defaults]` table, or None if there is none. It has not been applied to `instruments`."""
@@ -154,6 +158,7 @@ class Venue:
             ledger_assets=self.limits.select(LedgerLimits).ledger_assets,
             monitors=tuple(process.name for process in self.processes_running("monitor")),
             requires_credit_check=self.require_credit_check,
+            checks_new_members=self.checks_new_members,
             self_trade_prevention=self.self_trade_prevention,
         )
 

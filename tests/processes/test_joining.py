@@ -84,7 +84,7 @@ async def test_a_class_joins_and_trades_while_one_of_them_guesses(tmp_path: Path
 
 
 async def test_joins_that_a_kill_interrupts_are_complete_and_happen_once(tmp_path: Path) -> None:
-    checked = ("[venue]\n", "[venue]\nrequire_credit_check = true\n")
+    checked = ("require_credit_check = false", "require_credit_check = true")
     with running_venue(tmp_path / "data", write_single(tmp_path, checked)) as venue:
         url, names = format_url(venue), [f"Player {number}" for number in range(20)]
         async with connect_admin(url, "demo") as admin:

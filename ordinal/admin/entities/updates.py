@@ -118,6 +118,8 @@ class UpdateReader:
         if model is Participant:
             facts = self._facts
             values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
+            if facts.checks_new_members:  # an omitted key must not turn an existing member's check on or off
+                values.setdefault("credit_check", old.credit_check if isinstance(old, Participant) else True)
         new, first = read_table(model, values), len(self.loosened)
         if isinstance(new, Instrument) and isinstance(old, Instrument | None):
             new = cast(TableT, self._add_defaults(key, old, new, table))

@@ -77,7 +77,7 @@ class VenueLayout:
     def _tables(self) -> Iterator[str]:
         yield (
             f'[venue]\nname = "network"\ncomp_id = "{VENUE}"\ncredentials = "credentials.toml"\nhost = "127.0.0.1"\n'
-            f"port_base = {PORT_BASE}\ntrial = true\n"
+            f"port_base = {PORT_BASE}\ntrial = true\nrequire_credit_check = false\n"
         )
         yield "[durability]\nsettle_level = 1\n"
         symbol_partitions = [f"sym-{number}" for number in range(1, self.symbol_partitions + 1)]

@@ -15,7 +15,7 @@ const PHASES = {
 };
 const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
 const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft" };
-const CREDIT_CHECK = { "": "Off, unless the venue requires it", yes: "On: limited to its balances" };
+const CREDIT_CHECK = { "": "The venue's default", yes: "On: limited to its balances" };
 const SETTLEMENTS = { "": "Delivery", yes: "In cash" };
 const FEE_BASES = { value: "Value", symmetric: "Symmetric" };
 const DELAYS = { 0: "At once", 60: "In 1 minute", 600: "In 10 minutes", 3600: "In 1 hour", 86400: "In 1 day" };
