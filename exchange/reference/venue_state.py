@@ -17,6 +17,7 @@ from exchange.records.trading.reference_data import (
     AccountSet,
     AssetSet,
     CalendarSet,
+    ConfigApplied,
     InstrumentDefaultsSet,
     InstrumentDelisted,
     InstrumentSet,
@@ -119,6 +120,8 @@ class VenueState:
         """The record with which the venue entered safe mode, or None if it is not in safe mode."""
         self.safe_mode_end = SafeModeSet(active=False)
         """The record with which the venue last left safe mode."""
+        self.config_applies = 0
+        """The number of ConfigApplied records."""
         for record in records:
             self.apply(record)
 
@@ -201,6 +204,8 @@ class VenueState:
                 self.safe_mode = record
             case SafeModeSet():
                 self.safe_mode, self.safe_mode_end = None, record
+            case ConfigApplied():
+                self.config_applies += 1
 
     def _set_participant(self, record: ParticipantSet) -> None:
         name, display_name = record.participant.name, record.participant.display_name

@@ -21,6 +21,7 @@ from exchange.streams.api import ForeignRecordsError, LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import Check
 from ordinal.admin.context import Context
+from ordinal.admin.edits.routes import EDIT_ROUTES
 from ordinal.admin.entities.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue
 from ordinal.admin.entities.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.idempotency import RequestJournal, check_key
@@ -52,6 +53,7 @@ log = logger()
 ADMIN_ROUTES = (
     *LIST_ROUTES,
     *ENTITY_ROUTES,
+    *EDIT_ROUTES,
     *RESULT_ROUTES,
     *COMMAND_ROUTES,
     *JOINING_ROUTES,

@@ -235,6 +235,20 @@ class Apply(Command, frozen=True, kw_only=True):
     only_new: bool = False
 
 
+class ApplyConfig(Apply, frozen=True, kw_only=True):
+    """The venue's whole config and its credentials file, of which only the edits are applied.
+
+    `tokens` is as `[tokens]` in the credentials file. Without it, no token or password counts as deleted.
+
+    `is_copy` says that these are not the files from which the serving node starts, which is assumed for a request with
+    a token. A deletion from a copy needs `confirm`. A copy that lacks a participant, an account or an asset of the
+    node's config is taken for a file with only some entities, which removes nothing.
+    """
+
+    tokens: dict[str, Keys] | None = None
+    is_copy: bool = False
+
+
 class Result(Struct, frozen=True):
     """A completed command. `message` is for people. `changes` has a line for each entity or setting that it changed."""
 

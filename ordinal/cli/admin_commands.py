@@ -316,7 +316,7 @@ async def change_participant(
     allow_overdraft: AllowOverdraft = False,
     why: Why = "",
 ) -> Result:
-    """Change some of a participant's keys, and keep the others. A later `ordinal apply` sets them as in its file."""
+    """Change some of a participant's keys, and keep the others."""
     patch, replaced = _build_patch(Participant, options or (), unset or ())
     patch |= {"allow_overdraft": True} if allow_overdraft else {}
     return await admin.change_participant(name, patch, why, replaced)

@@ -19,9 +19,11 @@ from exchange.runtime.files import make_output_private, path_exists, warn_if_rea
 from exchange.runtime.reasons import reason_of
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import build_attribution
-from ordinal.api.admin_messages import Apply, Keys
+from ordinal.api.admin_messages import Apply, ApplyConfig, Keys, Result
+from ordinal.api.errors import ApiError
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Url, Why, print_response
 from ordinal.cli.parameters import Config, Data, Json, PortBase
+from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import load_deployment, resolve_deployment
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.loader import (
@@ -37,7 +39,7 @@ from ordinal.config.process_plan import default_data_dir
 from ordinal.config.proxy import ProxySettings
 from ordinal.config.tables import TlsTable, VenueTable
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigError, UsageError
+from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.history.venue_log import check_own_log
 from ordinal.supervisor.data_directory import check_cluster_logs
 
@@ -55,7 +57,7 @@ _START_TABLES = {
     "process": "processes",
     "node": "nodes",
     "projection": "projections",
-    **{name: name for name in ("limits", "tls", "jetstream", "tokens")},
+    **{name: name for name in ("limits", "tls", "jetstream")},
 }
 """The tables that only a start reads, with their attributes of Venue."""
 _START_KEYS = {
@@ -78,7 +80,7 @@ def apply(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Check and show the changes, but apply none.")] = False,
     prune: Annotated[
-        bool, typer.Option("--prune", help="Also remove the sessions and halted instruments that CONFIG lacks.")
+        bool, typer.Option("--prune", help="Also revert commands, and remove all that CONFIG lacks, if possible.")
     ] = False,
     only_new: Annotated[
         bool, typer.Option("--only-new", help="Only add, as for a sign-up: apply nothing if a name is taken.")
@@ -92,11 +94,13 @@ def apply(
     as_json: Json = False,
     by: By = None,
 ) -> None:
-    """Apply the config's instruments, participants, accounts, sessions, assets and calendar to the running venue.
+    """Apply the edits of the config and its credentials file to the running venue, including deletions.
 
-    If any change is invalid, none is applied. A new tick, lot or partition needs a halt, and cancels the orders. Other
-    changes of the config need a restart. A table of CONFIG replaces all settings of its entity, whereas a CSV file
-    keeps those for which it has no column.
+    If any change is invalid, none is applied. A new tick, lot or partition needs a halt, and cancels the orders. What a
+    command has changed stays, unless you have edited the same key. Ports, processes and limits need a restart.
+
+    A file with only some entities removes nothing. Its tables replace all settings of their entities, whereas a CSV
+    file keeps those for which it has no column.
 
     Example: ordinal apply config/demo.toml --dry-run
     """
@@ -106,28 +110,55 @@ def apply(
     if not files and url is None:
         _check_venue_id(config, data)
     source = ", ".join(map(str, files or [config]))
-    values |= {"dry_run": dry_run, "prune": prune, "only_new": only_new}
+    values |= {"dry_run": dry_run, "prune": prune, "only_new": only_new, "why": build_attribution(by, why).why}
+    values |= {"confirm": confirm, "allow_overdraft": allow_overdraft}
+    own = {} if files or only_new else _read_own_files(config, data, url)
     try:
-        request = msgspec.convert(values | {"confirm": confirm, "allow_overdraft": allow_overdraft}, Apply)
+        request, edits = msgspec.convert(values, Apply), msgspec.convert(values | own, ApplyConfig) if own else None
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
-    request = msgspec.structs.replace(request, why=build_attribution(by, why).why)
     changed: list[str] | None = [] if files else None
     start_errors: Sequence[str] = ()
-    if not files and not url:
+    if own and not url:  # any other file has only entities, and is not meant for a start
         try:
             changed = _compare_with_start(config, data)
-        except ConfigError as error:  # a file without `[venue]` has only entities, and is not meant for a start
-            start_errors = error.lines if "venue" in parse_toml(config) else ()
+        except ConfigError as error:
+            start_errors = error.lines
     if changed:
-        remedy = "; `ordinal admin token` adds or revokes a token at once" if "tokens" in changed else ""
-        print(f"{config}: {', '.join(changed)}: changed, but applied only by a restart{remedy}", file=sys.stderr)
+        print(f"{config}: {', '.join(changed)}: changed, but applied only by a restart", file=sys.stderr)
     target = AdminTarget(config, data, port_base, url)
-    print_response(target.run(lambda admin: admin.apply(request), source=source), as_json)
+    print_response(target.run(lambda admin: _send(admin, request, edits), source=source), as_json)
     if start_errors:  # only now, because the service has reported any invalid entity
         print("warning: a start would refuse this config:", *start_errors, sep="\n", file=sys.stderr)
-    elif changed is None and (skipped := _list_start_tables(config)):
+    elif changed is None and (skipped := _list_start_tables(config, is_own=bool(own))):
         print(f"{config}: {', '.join(skipped)}: not applied, because only a start reads these", file=sys.stderr)
+    elif changed and not own["is_copy"]:
+        raise typer.Exit(CheckFailedError.exit_code)
+
+
+async def _send(admin: AdminClient, request: Apply, edits: ApplyConfig | None) -> Result:
+    if edits is not None:
+        try:
+            return await admin.apply_config(edits)
+        except ApiError as error:
+            if error.code != "not_found":  # during an upgrade, the monitor may be of release 2.0, which lacks the route
+                raise
+    return await admin.apply(request)
+
+
+def _read_own_files(config: Path, data: Path | None, url: str | None) -> Keys:
+    """Return what an ApplyConfig has beyond an Apply. It is empty if the file cannot be the venue's whole config."""
+    text, running = parse_toml(config), None if url else load_deployment(data or default_data_dir(config))
+    if running is not None and os.path.realpath(running.venue.file) == os.path.realpath(config):
+        is_copy = False
+    elif "venue" in text:
+        is_copy = bool(url or running)
+    else:
+        return {}
+    credentials_file = locate_credentials(config, text.get("venue", {}))
+    if path_exists(credentials_file):
+        return {"is_copy": is_copy, "tokens": parse_toml(credentials_file).get("tokens", {})}
+    return {"is_copy": is_copy, "tokens": None if is_copy else {}}
 
 
 def _check_venue_id(config: Path, data: Path | None) -> None:
@@ -160,8 +191,8 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
     settings = _START_TABLES | _START_KEYS
     venue, started = _resolve_files(venue), _resolve_files(running.venue)
     changed = [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]
-    if "tokens" not in changed and venue.unshared_tokens != started.unshared_tokens:
-        changed.append("tokens")
+    if venue.checks_new_members != started.checks_new_members and "venue.require_credit_check" not in changed:
+        changed.append("venue.require_credit_check")
     if venue.accept_clock not in (None, bool(started.accept_clock)):  # `ordinal demo` sets it if the file does not
         changed.append("venue.accept_clock")
     return changed
@@ -181,14 +212,15 @@ def _resolve_files(venue: Venue) -> Venue:
     return replace(venue, tls=tls, jetstream=jetstream)
 
 
-def _list_start_tables(config: Path) -> list[str]:
+def _list_start_tables(config: Path, is_own: bool) -> list[str]:
     """Return the tables of a config and its credentials file that only a start reads."""
     text = parse_toml(config)
     credentials_file = locate_credentials(config, text.get("venue", {}))
     names = list(text)
     if path_exists(credentials_file):
         names += parse_toml(credentials_file)
-    return [name for name in names if name not in (*_ENTITY_TABLES, "venue", "schedule", "passwords")]
+    applied = (*_ENTITY_TABLES, "venue", "schedule", "passwords", *(["tokens"] if is_own else []))
+    return [name for name in names if name not in applied]
 
 
 def _read_config(config: Path, prune: bool) -> Keys:

@@ -30,7 +30,6 @@ from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
-# After the first start, change instruments, members or risk controls with `ordinal apply`, not with a restart.
 
 [venue]
 name = "venue"
@@ -101,7 +100,6 @@ purpose = "market_data"
 _PREDICTION_CONFIG = """\
 # An Ordinal prediction market. The Ordinal repository has its guide in docs/venue/prediction-market.md,
 # and describes the keys in docs/reference/config.md.
-# After the first start, change instruments, members or risk controls with `ordinal apply`, not with a restart.
 
 [venue]
 name = "venue"

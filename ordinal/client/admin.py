@@ -38,6 +38,7 @@ from ordinal.api.admin_messages import (
     AdminCall,
     AlsoRevoke,
     Apply,
+    ApplyConfig,
     ClearedTrades,
     CloseOutOrder,
     Command,
@@ -205,6 +206,10 @@ class AdminClient:
     async def apply(self, entities: Apply) -> Result:
         """Add and change many entities: all of them or none."""
         return await self._post("/apply", entities)
+
+    async def apply_config(self, files: ApplyConfig) -> Result:
+        """Apply the edits of the venue's whole config and its credentials file, including deletions."""
+        return await self._post("/apply-config", files)
 
     async def delist(self, symbol: str, why: str = "") -> Result:
         """Delist a halted instrument, and cancel its orders."""

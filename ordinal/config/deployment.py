@@ -16,15 +16,13 @@ from exchange.hosting.process_config import ProcessConfig
 from exchange.streams.address import JETSTREAM
 from ordinal.config.process_plan import OBSERVER, OPERATOR, nats_password, peer_config, run_dir
 from ordinal.config.venue import Venue
-from ordinal.http.tokens import hash_token
 
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
     """A venue's processes and nodes, and the data directory through which commands reach it.
 
-    `venue` has no entities. Its only credentials are the NATS passwords of the operator and the observer. The keys of
-    its `tokens` are the token hashes, hashed a second time. They serve only to detect an edit of the credentials file.
+    `venue` has no entities. Its only credentials are the NATS passwords of the operator and the observer.
     """
 
     venue: Venue
@@ -58,8 +56,7 @@ def resolve_deployment(venue: Venue, data_dir: Path) -> Deployment:
     """Return the deployment that a config describes."""
     peers = (OPERATOR, OBSERVER) if venue.jetstream is not None else ()
     secrets = {f"{JETSTREAM}/{peer}": nats_password(venue, peer) for peer in peers}
-    tokens = {hash_token(sha256): token for sha256, token in venue.tokens.items()}
-    venue = replace(venue, password_hashes={}, tokens=tokens, secrets=secrets, credentials_file=None)
+    venue = replace(venue, password_hashes={}, tokens={}, secrets=secrets, credentials_file=None)
     venue = replace(venue, instruments=(), participants=(), accounts=(), sessions=(), assets=(), bot_instruments=())
     return Deployment(replace(venue, instrument_defaults=None, unstated_checks=frozenset()), data_dir)
 

@@ -30,7 +30,6 @@ from exchange.records.trading.entities import (
     InstrumentDefaults,
     Participant,
     Session,
-    Token,
     TradingHours,
 )
 from exchange.reference.venue_state import VenueState
@@ -71,20 +70,17 @@ from ordinal.config.tables import (
     ProcessTable,
     ProjectionTable,
     TlsTable,
-    TokenTable,
     VenueTable,
 )
+from ordinal.config.token_tables import read_tokens
 from ordinal.config.venue import BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from ordinal.config_paths import AmbiguousPathError, Placement, locate, place_relative
 from ordinal.errors import ConfigError
-from ordinal.http.tokens import Tokens
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 JETSTREAM_FILES = ("authorities", "certificate", "key")
 """The keys of `[jetstream]` that name a file."""
 _PAIR_KINDS = (*(spec.kind for spec in DECODERS), CLOCK)
-_TOKEN_KEYS = ("sha256", "role", "accounts", "participant", "shared_references")
-_SHA256 = re.compile(r"[0-9a-f]{64}")
 _PROCESS_NAME = re.compile(r"[a-z][a-z0-9-]{0,31}")
 
 
@@ -497,7 +493,7 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     text = {} if file is None else parse_toml(file)
     credentials: dict[str, dict[str, str]] = {"passwords": {}, "secrets": {}}
     token_tables = text.pop("tokens", {})
-    tokens = _read_tokens(token_tables, errors)
+    tokens = read_tokens(token_tables, errors)
     if tokens and not (venue.processes_running("ledger") or venue.processes_running("monitor")):
         errors.add("tokens", "unused; remove the tokens, or add a process that runs `ledger` or `monitor`")
     for key, value in text.items():
@@ -525,27 +521,6 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     unshared = tuple(name for name, keys in token_tables.items() if keys.get("shared_references") is False)
     venue = replace(venue, tokens=tokens, unshared_tokens=unshared)
     return replace(venue, password_hashes=passwords, secrets=secrets, credentials_file=file)
-
-
-def _read_tokens(tables: object, errors: ConfigErrors) -> Tokens:
-    """Parse `[tokens]`, and add its problems to `errors`. An invalid hash is not quoted, since it may be the token."""
-    if not isinstance(tables, dict):
-        errors.add("tokens", f"not allowed; allowed: {CREDENTIALS_TABLES['tokens']}")
-        return {}
-    tokens: dict[str, Token] = {}
-    for name, keys in tables.items():
-        key = f"tokens.{name}"
-        if not isinstance(keys, dict) or "name" in keys:
-            errors.add(key, f"not allowed; allowed: a table [{key}] with {', '.join(_TOKEN_KEYS)}")
-        elif (table := _read_table(TokenTable, keys | {"name": name}, key, errors)) is None:
-            continue
-        elif not _SHA256.fullmatch(table.sha256):
-            errors.add(f"{key}.sha256", f"not a hash; allowed: {list_keys(TokenTable)['sha256'].allowed}")
-        elif table.sha256 in tokens:
-            errors.add(f"{key}.sha256", f"the same as that of {tokens[table.sha256].name}; generate another token")
-        else:
-            tokens[table.sha256] = Token(**{field: getattr(table, field) for field in Token.__struct_fields__})
-    return tokens
 
 
 def _check_owners(

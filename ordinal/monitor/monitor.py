@@ -57,11 +57,12 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
+from ordinal.monitor.unapplied_edits import UnappliedEdits, load_unapplied
 
 log = logger()
 
 _RETRY_S = 5.0
-_BACKUP_INTERVAL_S = 1.0
+_FILES_INTERVAL_S = 1.0
 _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
 _OVERDUE_S = 10
@@ -126,6 +127,7 @@ class Monitor:
         """Returns why the public API has no market data, or "". The web server sets it."""
         self.on_member_seen: Callable[[str, str], None] = lambda participant, address: None
         """Called when a participant joins, or uses the member API, with the client's address. A game sets it."""
+        self.unapplied_edits: UnappliedEdits | None = None
         self._has_member_tokens = False
         self._overdue = ""
         self._safe_mode: SafeModeStatus | None = None
@@ -173,12 +175,13 @@ class Monitor:
             group.create_task(self._poller.poll_forever())
             group.create_task(self._evaluate_forever())
             group.create_task(self._follow_plan_log())
-            group.create_task(self._follow_backups())
+            group.create_task(self._follow_files())
 
-    async def _follow_backups(self) -> None:
+    async def _follow_files(self) -> None:
         while True:  # Read in a thread, so that a stalled disk cannot block the monitor, which must report it.
+            self.unapplied_edits = await asyncio.to_thread(load_unapplied, Path(self.config.data_dir))
             self._collector.last_backup = await asyncio.to_thread(load_backup_time, Path(self.config.data_dir))
-            await asyncio.sleep(_BACKUP_INTERVAL_S)
+            await asyncio.sleep(_FILES_INTERVAL_S)
 
     async def _follow_plan_log(self) -> None:
         while True:
@@ -290,6 +293,8 @@ class Monitor:
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
             yield Finding.from_fault("rules", Code.UPGRADE_INCOMPLETE, reason)
+        if self.unapplied_edits is not None and (reason := self.unapplied_edits.explain(self.entities)):
+            yield Finding.from_fault("config", Code.EDITS_NOT_APPLIED, reason)
         if self.is_in_safe_mode():
             yield Finding.from_fault(safe_mode.CHECK, Code.SAFE_MODE, safe_mode.explain_check())
         elif self._overdue:

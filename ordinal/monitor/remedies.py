@@ -20,6 +20,7 @@ REMEDIES: Mapping[str, str] = {
     Code.CAPACITY_LOW: "act before the limit is reached (docs/reference/limits.md, Limits that only fill up)",
     Code.WRONG_RELEASE: "upgrade those processes, or go back (docs/venue/rolling-upgrade.md, Go back)",
     Code.FILES_CHANGED: "restart those processes",
+    Code.EDITS_NOT_APPLIED: "apply the config (docs/venue/reference-data.md)",
     Code.UPGRADE_INCOMPLETE: "complete the upgrade (docs/venue/rolling-upgrade.md)",
     Code.DISK_LOW: "free space, or configure retention (docs/venue/storage.md, Retention)",
     Code.DISK_FULL: "free log_free_bytes (512 MiB by default), but delete no segment (docs/venue/storage.md)",

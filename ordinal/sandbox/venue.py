@@ -155,7 +155,7 @@ class SandboxVenue:
         self._stack.callback(self._host.stop)
         await self._start("sequencer")
         with waiting_for("the sequencer to store the reference data"):
-            publish = publish_reference_data(self._venue, self._data_dir, warns=False)
+            publish = publish_reference_data(self._venue, self._data_dir, applies_edits=False)
             if has_run:  # its log may have outdated rules, whose upgrade activates the decoders too
                 is_new = await publish
                 await activate_installed(self._venue, self._data_dir)

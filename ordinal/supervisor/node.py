@@ -312,11 +312,8 @@ class _Node:
                 continue
             await asyncio.gather(*(self._start(process, service) for process in group))
             if service == "sequencer" and group:
-                # Do not warn if the config and the log list different entities, when a program such as a game supplies
-                # its own host module. Its config is not meant to list them.
-                warns = self._host_module == HOST_MODULE
                 with waiting_for("the sequencer to store the reference data"):
-                    is_new |= await self._publish_reference_data(warns)
+                    is_new |= await self._publish_reference_data()
                     await activate_installed(self._venue, self._data_dir)
         forget_failed_start(self._data_dir)
         self._is_open = True
@@ -327,8 +324,8 @@ class _Node:
             self._tasks.append(spawn(self._bots.keep_running()))
         announce(is_new, self._safe_mode, clock)
 
-    async def _publish_reference_data(self, warns: bool) -> bool:
-        is_new = await publish_reference_data(self._venue, self._data_dir, warns, self._enters_safe_mode)
+    async def _publish_reference_data(self) -> bool:
+        is_new = await publish_reference_data(self._venue, self._data_dir, safe_mode=self._enters_safe_mode)
         self._safe_mode = await fetch_safe_mode(self._venue, self._data_dir)
         return is_new
 
@@ -346,7 +343,7 @@ class _Node:
             try:
                 with waiting_for("the NATS cluster to store the reference data"):
                     # Both steps claim their streams before reading them, so concurrent nodes take turns.
-                    is_new |= await self._publish_reference_data(warns=True)
+                    is_new |= await self._publish_reference_data()
                     # A restarted node must not replace the version that the replicas on other nodes are running.
                     await activate_installed(self._venue, self._data_dir, only_new=True)
             except UpgradeWaitsError as error:

@@ -91,7 +91,6 @@ async def test_participant_trades_within_its_funds_and_withdraws_the_rest(tmp_pa
 
     with running_venue(tmp_path / "data", write_demo(tmp_path, CHECK_CRUX, append=SYM_3, clearing=True)) as venue:
         crux, bolt = await venue.logged_on("CRUX-1"), await venue.logged_on("BOLT-1")
-        venue.output("apply")
         await order_after_restart(crux, "buy 90 HOTL 10.00")  # needs the proceeds
 
         refused = venue.run("ledger", "withdraw", "CRUX", "51", "USD")

@@ -8,7 +8,6 @@ import pytest
 
 from tests.kit.configs import NO_FEED_HEARTBEATS, write_demo
 from tests.kit.fix_client import FixClient, numbers, until_open, values
-from tests.kit.operations import apply
 from tests.kit.running_venue import running_venue
 from tests.kit.stock_quickfix import StockClient
 
@@ -105,7 +104,6 @@ async def test_resend_and_replay_survive_dialect_change_and_gateway_kill(
         copy.close()
         acme.close()
     with running_venue(data, extended) as venue:
-        assert apply(venue)[0] == 0
         copy, _ = await until_open(venue.drop_copy_port, "ACME-DC", copy.number, resume)
         await copy.send(copy.frame("BW", "1346=R1|1347=0|"))
         answer = await copy.until("|1352=Y|")

@@ -528,7 +528,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(old: Path, tmp_path
 
 def test_clients_of_the_previous_release_work_with_this_one(old: Path, tmp_path: Path) -> None:
     config = write_config(old, tmp_path)
-    edit_config(config, ("[venue]\n", '[venue]\nlayout = "single"\ntrial = true\n'))
+    edit_config(config, ("[venue]\n", '[venue]\nlayout = "single"\ntrial = true\nrequire_credit_check = false\n'))
     with running_venue(tmp_path / "data", config) as venue:
         venue.wait_until_healthy()
         program = Path(__file__).with_name("previous_clients.py")

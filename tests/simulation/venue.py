@@ -421,7 +421,7 @@ def _is_in_sync(client: FixClient, gateway: Any) -> bool:
 async def _prepare(venue: Venue, schedule: TradingHours | None) -> None:
     """Publish reference data and activate the installed decoder versions from position 0, as the supervisor does."""
     calendar = structs.replace(venue.calendar, schedule=schedule)
-    await publish_reference_data(replace(venue, calendar=calendar), DATA)
+    await publish_reference_data(replace(venue, calendar=calendar), DATA, applies_edits=False)
     async with operator_peer(venue, DATA) as peer:
         await peer.open(COMMAND, decoder_commands.STREAM)
         if not await peer.read(COMMAND, decoder_commands.STREAM):

@@ -349,6 +349,16 @@ class SafeModeSet(Payload, frozen=True, tag=Kind.SAFE_MODE_SET.value):
     why: str = ""
 
 
+class ConfigApplied(Payload, frozen=True, tag=Kind.CONFIG_APPLIED.value):
+    """Ends a plan that `ordinal apply` has taken from the venue's own files. Only the plan log has this record.
+
+    It tells such a plan from a command, which an untouched file must not revert.
+    """
+
+    who: str = CONFIG
+    why: str = ""
+
+
 RefdataRecord = (
     InstrumentSet
     | InstrumentDefaultsSet
@@ -372,11 +382,12 @@ RefdataRecord = (
     | JoiningClosed
     | ParticipantJoined
     | SafeModeSet
+    | ConfigApplied
 )
 """Any record of this module.
 
 The `refdata` stream of a symbol partition has only some of these kinds. It has no records about assets, tokens or
-joining, and no RulesSet, InstrumentDefaultsSet or PaymentDelaySet.
+joining, and no RulesSet, InstrumentDefaultsSet, PaymentDelaySet or ConfigApplied.
 """
 
 _decode: Callable[[bytes], RefdataRecord] = msgspec.msgpack.Decoder(RefdataRecord).decode

@@ -23,7 +23,6 @@ from exchange.records.tables import (
 from exchange.records.trading.entities import (
     NAME_KEYS,
     Account,
-    Asset,
     Instrument,
     Participant,
     Session,
@@ -34,7 +33,6 @@ from exchange.records.trading.entities import (
 from exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
-from exchange.streams.api import LogError
 from gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import (
@@ -57,6 +55,7 @@ from ordinal.admin.credit.overdrafts import (
 )
 from ordinal.admin.entities import onboarding
 from ordinal.admin.entities.narrowing import find_narrowed
+from ordinal.admin.entities.rewordings import find_rewordings
 from ordinal.admin.entities.roles import find_listing_privilege
 from ordinal.admin.entities.taken_names import (
     find_alterations,
@@ -72,9 +71,8 @@ from ordinal.admin.plans.plan import Plan, Wanted, list_absent
 from ordinal.admin.plans.result_rules import describe_payment
 from ordinal.admin.plans.revocation import Revocation, choose_revoked, describe_tokens
 from ordinal.admin.plans.token_references import shares_by_default, warn_of_own_references
-from ordinal.admin.plans.wording import describe_effect, list_reworded
 from ordinal.admin.plans.writer import WILL_COMPLETE
-from ordinal.admin.queries.replays import CountOrders, FindContractsInUse
+from ordinal.admin.queries.replays import CountOrders
 from ordinal.api.admin_messages import (
     PREFIX,
     AddMemberTokens,
@@ -307,35 +305,6 @@ def _describe_upsert(context: Context, table: str, name: str, exists: bool, only
     return f"{name} changed" if exists else f"{name} added"
 
 
-async def _check_rewordings(context: Context, peer: OperatorPeer, given: Iterable[Instrument]) -> list[Problem]:
-    """Return a problem for each new name or description of a contract that may have positions or open orders.
-
-    The check replays the matcher, which knows both, so it does not matter if the ledger is behind. A first order can
-    still arrive just after the check. The check therefore decides only whether `confirm` is needed. The cancels and the
-    news follow from the change itself.
-    """
-    listed = context.writer.log.state.instruments
-    pairs = [(listed[new.symbol].instrument, new) for new in given if new.symbol in listed]
-    reworded = {old.symbol: keys for old, new in pairs if (keys := list_reworded(old, new))}
-    if not reworded:
-        return []
-    try:
-        ends = {it: await peer.partition_end(it) for it in {listed[symbol].instrument.partition for symbol in reworded}}
-        in_use, verb = await context.queries.run(FindContractsInUse(ends, [*reworded])), "has"
-    except CommandError, LogError:
-        in_use, verb = [*reworded], "may have"
-    remedy = "keep the old text, or repeat the command with `confirm` (--confirm)"
-    return [
-        Problem(
-            f"instrument[{symbol}].{key}",
-            f"the contract {verb} positions or open orders. A new {key} {describe_effect(key)}; {remedy}",
-            is_conflict=True,
-        )
-        for symbol in in_use
-        for key in reworded[symbol]
-    ]
-
-
 async def put_instrument(context: Context, parameters: _PutInstrument, body: Keys) -> Result:
     """List an instrument, or replace its settings.
 
@@ -356,7 +325,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
         instrument, unconfirmed = _read_entity(context, Instrument, request, reader)
         context.require_administrator(find_listing_privilege(state, instrument))
         wanted = Wanted(Entities(instruments=(instrument,)))
-        unconfirmed += [] if request.confirm else await _check_rewordings(context, peer, (instrument,))
+        unconfirmed += [] if request.confirm else await find_rewordings(state, context.queries, peer, (instrument,))
         plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed)
         plan.notes += reader.notes
         return await carry_out(context, peer, plan, outcome)
@@ -370,9 +339,10 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
-        old = find_instrument(context.writer.log.state, symbol)
+        state = context.writer.log.state
+        old = find_instrument(state, symbol)
         new = _merge_entity(context, old, request, parameters.replace)
-        unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
+        unconfirmed = [] if request.confirm else await find_rewordings(state, context.queries, peer, (new,))
         # An unchanged `reference_price` resets the price band only if it is the patch's only key. Among other keys, it
         # may just have been copied from a GET.
         is_only_price = body.keys() - {"symbol", "why", "confirm"} == {"reference_price"}
@@ -428,9 +398,10 @@ async def _check_names(context: Context, given: Entities, only_new: bool, confir
     even with `confirm`.
     """
     creates_only, can_confirm = only_new or context.creates_only, not context.is_onboarding
-    problems = [] if confirm else list(find_doubtful_names(context.writer.log.state, given, can_confirm))
+    state = context.writer.log.state
+    problems = [] if confirm else list(find_doubtful_names(state, given, can_confirm))
     if creates_only or not confirm:
-        problems += await find_takeovers(context, given.participants, can_confirm and not creates_only)
+        problems += await find_takeovers(state, context.queries, given.participants, can_confirm and not creates_only)
     if problems and context.creates_only:
         raise ApiError("already_exists", str(InvalidKeysError(problems)))
     if problems and (only_new or not can_confirm):
@@ -712,6 +683,19 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
     So do a new description or name of a contract in use, and a change that takes reports away from a drop copy.
     With `only_new`, a name that is taken is a conflict.
     """
+    hashes = await read_password_hashes(context, body)
+    async with claim_venue(context) as peer:
+        reader = _create_reader(context)
+        given = reader.read_all(body)
+        if body.only_new and (existing := list(find_existing(context.writer.log.state, given))):
+            raise InvalidKeysError(existing)
+        plan = await plan_apply(context, peer, body, Wanted(given, hashes), reader)
+        location = "" if body.dry_run else await publish_plan(context, peer, plan.records)
+    return await describe_apply(context, plan, location, body.dry_run)
+
+
+async def read_password_hashes(context: Context, body: Apply) -> dict[str, str]:
+    """Return the hashes of an apply, and take the passwords out of its tables. Raises InvalidKeysError."""
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
     hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
     given_hashes = body.password_hashes.items()
@@ -720,51 +704,61 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
         raise InvalidKeysError(problems)
     if find_guarded_host(context.venue) is not None:
         await context.run_hash(check_demo_credentials, replace(context.venue, password_hashes=body.password_hashes))
-    async with claim_venue(context) as peer:
-        state = context.writer.log.state
-        given, reader = _read_entities(context, body)
-        if body.only_new and (existing := list(find_existing(state, given))):
-            raise InvalidKeysError(existing)
-        notes = [f"instrument[{it.symbol}] stays delisted" for it in given.instruments if it.symbol in state.delisted]
-        listed = tuple(each for each in given.instruments if each.symbol not in state.delisted)
-        wanted = Wanted(replace(given, instruments=listed), hashes)
-        if body.prune:
-            wanted = await _prune(context, peer, wanted)
-        plan = await _plan_apply(context, peer, body, wanted, reader)
-        unpruned = _explain_unpruned(list_absent(state, given), plan) if body.prune else []
-        location = "" if body.dry_run else await publish_plan(context, peer, plan.records)
-    # Count only after the peer is closed. The replay is slow, and other changes and cancels wait for the peer's
-    # streams.
-    counts = await _count_resting(context, plan) if body.dry_run else {}
-    notes += (
-        f"instrument[{symbol}]: cancels {counts.get(symbol, 'its resting orders')}"
-        for symbol, _, _ in plan.interruptions
-    )
-    notes += unpruned + plan.notes + reader.notes
-    if body.dry_run:
-        notes.append("dry run: nothing was changed")
-    elif location:
-        notes.append(f"published: {location}")
-    changes = [*map(str, plan.changes)]
-    return Result("\n".join([*(changes or ["nothing to change: the venue already matches"]), *notes]), changes)
+    return hashes
 
 
-async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted: Wanted, reader: UpdateReader) -> Plan:
-    """Return the plan of an apply. Raise an error if it needs `confirm`, or changes something despite `only_new`."""
-    unconfirmed: list[Problem] = []
+async def plan_apply(
+    context: Context,
+    peer: OperatorPeer,
+    body: Apply,
+    wanted: Wanted,
+    reader: UpdateReader,
+    doubts: Iterable[Problem] = (),
+) -> Plan:
+    """Return the plan of an apply. Raise an error if it needs `confirm`, or changes something despite `only_new`.
+
+    `doubts` has what the caller has found to need `confirm`.
+    """
+    state, given, unconfirmed = context.writer.log.state, wanted.entities, list(doubts)
+    listed = tuple(each for each in given.instruments if each.symbol not in state.delisted)
+    wanted = replace(wanted, entities=replace(given, instruments=listed))
+    if body.prune:
+        wanted = await _prune(context, peer, wanted)
     if not body.confirm:
         unconfirmed += reader.loosened + reader.loosened_by_value
-        unconfirmed += find_revived(context.writer.log.state, wanted.entities)
-        unconfirmed += await _check_rewordings(context, peer, wanted.entities.instruments)
+        unconfirmed += find_revived(state, wanted.entities)
+        unconfirmed += await find_rewordings(state, context.queries, peer, listed)
     unconfirmed += await _check_names(context, wanted.entities, body.only_new, body.confirm)
     if body.merge and not body.confirm:
-        unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)
+        unconfirmed += find_replaced_passwords(state, wanted)
     if not body.confirm and not body.allow_overdraft:
         unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
     plan = await _plan_confirmed(context, _plan(context, peer, wanted, body.why), unconfirmed, body.confirm)
     if body.only_new and (alterations := list(find_alterations(plan))):
         raise InvalidKeysError(alterations)
+    notes = [f"instrument[{it.symbol}] stays delisted" for it in given.instruments if it.symbol in state.delisted]
+    notes += _explain_unpruned(list_absent(state, given), plan) if body.prune else []
+    plan.notes = notes + plan.notes + reader.notes
     return plan
+
+
+async def describe_apply(
+    context: Context, plan: Plan, location: str, is_dry_run: bool, is_matched: bool = True
+) -> Result:
+    """Return the response to an apply. `is_matched` says that the venue has all that was given.
+
+    Close the peer first. A dry run replays the books, and other changes and cancels wait for the peer's streams.
+    """
+    counts = await _count_resting(context, plan) if is_dry_run else {}
+    notes = [f"instrument[{it}]: cancels {counts.get(it, 'its resting orders')}" for it, _, _ in plan.interruptions]
+    notes += plan.notes
+    if is_dry_run:
+        notes.append("dry run: nothing was changed")
+    elif location:
+        notes.append(f"published: {location}")
+    changes = [*map(str, plan.changes)]
+    unchanged = "nothing to change: the venue already matches" if is_matched else "nothing to change"
+    return Result("\n".join([*(changes or [unchanged]), *notes]), changes)
 
 
 async def _find_hashes(context: Context, passwords: Mapping[str, object]) -> dict[str, str]:
@@ -793,24 +787,6 @@ async def _count_resting(context: Context, plan: Plan) -> dict[str, str]:
         ends = {name: await peer.partition_end(name) for name in {each.partition for each in plan.interruptions}}
     counts = await context.queries.run(CountOrders(ends))
     return {symbol: f"{count} resting order{'' if count == 1 else 's'}" for symbol, count in counts.items()}
-
-
-def _read_entities(context: Context, body: Apply) -> tuple[Entities, UpdateReader]:
-    """Return the entities of an apply, and the reader that knows what they omit. Raises InvalidKeysError."""
-    reader, defaults = _create_reader(context), body.instrument_defaults
-    entities = Entities(
-        instrument_defaults=None if defaults is UNSET else reader.read_instrument_defaults(defaults, body.merge),
-        calendar=None if body.calendar is None else reader.read_calendar(body.calendar, body.merge),
-        instruments=reader.read(Instrument, body.instrument, body.merge),
-        participants=reader.read(Participant, body.participant, body.merge),
-        accounts=reader.read(Account, body.account, body.merge),
-        sessions=reader.read(Session, body.session, body.merge),
-        assets=reader.read(Asset, body.asset, body.merge),
-    )
-    if reader.problems:
-        raise InvalidKeysError(reader.problems)
-    reader.ignore_loosened(context.writer.log.state.delisted)
-    return entities, reader
 
 
 async def _prune(context: Context, peer: OperatorPeer, wanted: Wanted) -> Wanted:

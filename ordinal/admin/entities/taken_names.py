@@ -5,22 +5,22 @@ from collections.abc import Iterable, Iterator
 from exchange.records.tables import Problem
 from exchange.records.trading.entities import Participant
 from exchange.reference.venue_state import VenueState
-from ordinal.admin.context import Context
 from ordinal.admin.plans.plan import Plan, Wanted
 from ordinal.admin.queries.ledger_accounts import read_balances
+from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.config.entity_checks import Entities
 
 _CONFIRM = "choose a new name, or repeat the command with `confirm` (--confirm)"
 
 
-async def find_takeovers(context: Context, participants: Iterable[Participant], can_confirm: bool) -> list[Problem]:
+async def find_takeovers(
+    state: VenueState, queries: LogQueries, participants: Iterable[Participant], can_confirm: bool
+) -> list[Problem]:
     """Return a problem for each new participant that would own an existing ledger account."""
-    new = [each.name for each in participants if each.name not in context.writer.log.state.participants]
+    new = [each.name for each in participants if each.name not in state.participants]
     message = "the ledger has an account of this name, which the new member would own; choose a new name"
     message += ", or hand the account over with `confirm` (--confirm)" if can_confirm else ""
-    return [
-        Problem(f"participant[{name}]", message, is_conflict=True) for name in await read_balances(context.queries, new)
-    ]
+    return [Problem(f"participant[{name}]", message, is_conflict=True) for name in await read_balances(queries, new)]
 
 
 def find_doubtful_names(state: VenueState, given: Entities, can_confirm: bool) -> Iterator[Problem]:

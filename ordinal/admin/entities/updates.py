@@ -8,20 +8,24 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, cast
 
 import msgspec
+from msgspec import UNSET
 
 from exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
 from exchange.records.trading.entities import (
     NAME_KEYS,
+    Account,
+    Asset,
     Calendar,
     Instrument,
     InstrumentDefaults,
     Participant,
+    Session,
 )
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.risk_controls import find_loosened
 from ordinal.admin.plans.plan import format_setting
-from ordinal.api.admin_messages import Keys
-from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
+from ordinal.api.admin_messages import Apply, Keys
+from ordinal.config.entity_checks import Entities, VenueFacts, add_participant_defaults
 from ordinal.config.instrument_defaults import add_defaults, select_defaults
 
 _REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
@@ -60,6 +64,23 @@ class UpdateReader:
         self.loosened: list[Problem] = []
         self.loosened_by_value: list[Problem] = []
         self.dropped_lines: dict[str, list[str]] = {}
+
+    def read_all(self, body: Apply) -> Entities:
+        """Return the entities of an apply. Raises InvalidKeysError."""
+        defaults = body.instrument_defaults
+        entities = Entities(
+            instrument_defaults=None if defaults is UNSET else self.read_instrument_defaults(defaults, body.merge),
+            calendar=None if body.calendar is None else self.read_calendar(body.calendar, body.merge),
+            instruments=self.read(Instrument, body.instrument, body.merge),
+            participants=self.read(Participant, body.participant, body.merge),
+            accounts=self.read(Account, body.account, body.merge),
+            sessions=self.read(Session, body.session, body.merge),
+            assets=self.read(Asset, body.asset, body.merge),
+        )
+        if self.problems:
+            raise InvalidKeysError(self.problems)
+        self.ignore_loosened(self._state.delisted)
+        return entities
 
     def read[TableT: Table](
         self, model: type[TableT], tables: Iterable[Keys], merges: bool = False

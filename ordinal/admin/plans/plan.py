@@ -277,7 +277,7 @@ class _Planner:
     def _set_assets(self) -> None:
         """Define the assets before their instruments, from which the ledger would otherwise infer the scales."""
         for asset in self._wanted.entities.assets:
-            self._keep(f"asset[{asset.name}].scale", self._scales[asset.name], asset.scale)
+            self._keep(f"asset[{asset.name}].scale", self._scales[asset.name], asset.scale, ", so put that back")
         for name, scale in self._scales.items():
             if name not in self._state.assets:
                 self._add(AssetSet(Asset(name=name, scale=scale)), [Change(f"asset[{name}]", "added")])

@@ -6,6 +6,8 @@ idempotent, so any writer can complete the plan of a writer that has died.
 
 import asyncio
 import time
+import zlib
+from array import array
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -100,12 +102,18 @@ class PlanLogFold(StreamFold):
         self.unsent: list[Notice] = []
         """The news that is still to be published: that of the plans after the latest NoticesSent record."""
         self.token_authors = TokenAuthors()
+        self.checksums = array("I", [0])
+        """For each end up to the current one, a checksum of the records before it."""
         self._buffer = PlanBuffer()
 
     def _reset(self) -> None:
         super()._reset()
         self.unsent, self._buffer = [], PlanBuffer()
-        self.token_authors = TokenAuthors()
+        self.token_authors, self.checksums = TokenAuthors(), array("I", [0])
+
+    def _apply(self, payload: bytes) -> None:
+        super()._apply(payload)
+        self.checksums.append(zlib.crc32(payload, self.checksums[-1]))
 
     def _add(self, record: PlanRecord | DefineAsset) -> None:
         assert not isinstance(record, DefineAsset)
@@ -133,7 +141,7 @@ class VenueWriter:
     """
 
     def __init__(self, venue: Venue, data_dir: Path, queries: LogQueries | None = None) -> None:
-        self._queries = queries or LogQueries(Deployment(venue, data_dir))
+        self.queries = queries or LogQueries(Deployment(venue, data_dir))
         self._venue = venue
         self._data_dir = data_dir
         self.log = PlanLogFold()
@@ -158,7 +166,7 @@ class VenueWriter:
         new_assets = resolve_scales(state, wanted.entities, facts).keys() - state.assets.keys()
         # A ledger operation may have defined one of the new assets already, with a scale of its own.
         if facts.has_ledger and new_assets and not state.is_new:
-            facts = replace(facts, booked_scales=await read_scales(self._queries))
+            facts = replace(facts, booked_scales=await read_scales(self.queries))
         return plan_changes(state, wanted, facts, int(time.time()), who, why)
 
     async def plan_with_halts(self, peer: OperatorPeer, wanted: Wanted, who: str, why: str) -> Plan:
@@ -247,7 +255,7 @@ class VenueWriter:
             if symbol in listed and (target := listed[symbol].instrument.partition) != source:
                 by_target.setdefault(target, []).append(symbol)
         for target, symbols in by_target.items():
-            await carry_instruments(peer, self._queries, symbols, [source], target, has_cl_ord_ids=False)
+            await carry_instruments(peer, self.queries, symbols, [source], target, has_cl_ord_ids=False)
 
     def _find_missing(self, partition: str, held: VenueState) -> list[RefdataRecord]:
         """Return the records that a partition lacks.
@@ -309,7 +317,7 @@ class VenueWriter:
     async def _carry_arrivals(self, peer: OperatorPeer, target: str, arrivals: Iterable[RefdataRecord]) -> None:
         for symbol in (record.instrument.symbol for record in arrivals if isinstance(record, InstrumentSet)):
             sources = [name for name, fold in self.folds.items() if name != target and symbol in fold.state.delisted]
-            await carry_instruments(peer, self._queries, [symbol], sources, target, has_cl_ord_ids=True)
+            await carry_instruments(peer, self.queries, [symbol], sources, target, has_cl_ord_ids=True)
 
     async def _copy_kill_switches(self, peer: OperatorPeer, target: str) -> None:
         """Copy the active kill switches to a new partition, before its reference data lets it accept orders."""

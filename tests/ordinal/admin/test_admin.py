@@ -183,7 +183,6 @@ async def test_participant_added_by_command_can_trade_in_a_new_partition(
         assert admin(venue, "participant", "add", "DUNE", "--user-partition", "user-2", "--why", "joined")[0] == 0
         assert admin(venue, "session", "add", "DUNE-1", "--participant", "DUNE", stdin="secret\n")[0] == 0
     with running_venue(tmp_path / "data", write_demo(tmp_path, append=SYM_3, layout="single")) as venue:
-        assert apply(venue)[0] == 0
         dune = await venue.logged_on("DUNE-1", "secret")
         await dune.order("D1", "buy 10 HOTL 1.05")
         assert summarize_reports(await dune.frames(1)) == [("0", "")]

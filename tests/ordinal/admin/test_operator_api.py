@@ -44,7 +44,7 @@ ADMINISTRATOR = {
     "GET tokens", "PUT tokens/X", "POST tokens/X/revoke", "PUT participants/X", "PUT accounts/X", "PUT sessions/X",
     "POST sessions/X/password", "POST sessions/X/remove", "POST apply", "POST quarantine", "POST activate",
     "POST participants/X/reset-budgets", "GET joining", "POST joining/open", "POST joining/close",
-    "POST accept-clock", "POST accept-damage", "POST participants/X/close-out",
+    "POST apply-config", "POST accept-clock", "POST accept-damage", "POST participants/X/close-out",
 }  # fmt: skip
 
 

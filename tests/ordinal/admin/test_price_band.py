@@ -47,9 +47,11 @@ async def test_reference_price_moves_the_band_and_an_old_file_does_not_move_it_b
         assert admin(venue, *move)[0] == 0
         assert await enter(client, "E", "sell 1 DLTA 50") == ""
 
-        status, output = apply(venue)
+        kept = "nothing to change\ninstrument[DLTA] keeps what a command has set: reference_price\n"
+        assert apply(venue) == (0, kept)
+        status, output = apply(venue, "--prune")
         assert (status != 0, "reference_price" in output, "--confirm" in output) == (True, True, True), output
-        assert apply(venue, "--confirm")[0] == 0
+        assert apply(venue, "--prune", "--confirm")[0] == 0
         assert await enter(client, "F", "sell 1 DLTA 50") == "PRICE_OUTSIDE_BAND"
 
 

@@ -203,7 +203,6 @@ def test_a_copy_that_retention_has_overtaken_begins_again(old: Place) -> None:
         (("id = '", "id = 'f0"), "venue.id: "),
         (('comp_id = "ORDINAL"', 'comp_id = "OTHER"'), 'venue.comp_id: "OTHER", but the venue has "ORDINAL"'),
         (('host = "127.0.0.1"', 'host = "192.0.2.1"'), '"192.0.2.1" is not allowed with plain TCP'),
-        (("[venue]\n", "[venue]\nrequire_credit_check = true\n"), "venue.require_credit_check: true, but "),
         (("[limits]\n", "[limits]\nlog_free_bytes = 1_000_000_000_000_000\n"), "would leave less than limits.log_free"),
     ],
 )

@@ -93,7 +93,6 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(
         assert admin(venue, "leave-safe-mode")[0] == 0
         await acme.order("halted", "sell 1 ALFA 10.00")
         assert "HALTED" in (await acme.until("|11=halted|"))[-1]
-        assert "instrument[LATE] halted after a data loss" in venue.output("apply")
         await acme.order("late", "sell 1 LATE 10.00")
         assert "HALTED" in (await acme.until("|11=late|"))[-1]
         assert admin(venue, "instrument", "resume", "ALFA")[0] == 0

@@ -73,7 +73,7 @@ def run(venue: RunningVenue, order_ids: list[str], tmp_path: Path, capsys: pytes
         return err if code else out
 
     yield run
-    assert list(empty.iterdir()) == []
+    assert {path.name for path in empty.rglob("*")} <= {"run", "applied-config"}
 
 
 def mask(text: str) -> str:

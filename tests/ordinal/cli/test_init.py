@@ -54,16 +54,11 @@ def test_apply_warns_of_changes_that_only_a_start_reads(tmp_path: Path, capsys: 
         return capsys.readouterr().err.splitlines()[:-1]
 
     assert run_command(["init", str(tmp_path)]) == 0
-    config, credentials = tmp_path / "venue.toml", tmp_path / "venue.credentials.toml"
-    venue = load_venue(config)
-    write_deployment(venue, tmp_path / "data" / "venue")
+    config = tmp_path / "venue.toml"
+    write_deployment(load_venue(config), tmp_path / "data" / "venue")
     assert warn() == []
     config.write_text(config.read_text().replace('"ORDINAL"', '"OTHER"'))
-    credentials.write_text(credentials.read_text().replace(next(iter(venue.tokens)), hash_token("another")))
-    assert warn() == [
-        f"{config}: tokens, venue.comp_id: changed, but applied only by a restart; "
-        "`ordinal admin token` adds or revokes a token at once"
-    ]
+    assert warn() == [f"{config}: venue.comp_id: changed, but applied only by a restart"]
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from exchange.telemetry import status as documents
 from exchange.telemetry.status import HostStatus, LinkStatus, NodeStatus, PartitionStatus
 from ordinal.config.venue import Venue
 from ordinal.monitor.monitor import Monitor
+from ordinal.monitor.unapplied_edits import UnappliedEdits
 from tests.kit.records import trading_status
 from tests.ordinal.monitor.demo_status import decoder_status, process_status, sequencer_status
 
@@ -203,6 +204,10 @@ def keep_earlier_rules(polled: Round) -> None:
     type(polled.monitor).has_earlier_rules = True
 
 
+def hold_edit(polled: Round) -> None:
+    polled.monitor.unapplied_edits = UnappliedEdits(1, 0)
+
+
 class Fault(NamedTuple):
     """The health that the `steps` lead to, and its causes in their order."""
 
@@ -259,6 +264,7 @@ ON_ONE_HOST = (
     degraded("installation WRONG_RELEASE", change(lambda it: it.hosts["matcher-a"], known_rules=3)),
     degraded("installation FILES_CHANGED", change(lambda it: it.hosts["matcher-a"], changed_files="a.py is gone")),
     degraded("rules UPGRADE_INCOMPLETE", keep_earlier_rules),
+    degraded("config EDITS_NOT_APPLIED", hold_edit),
     degraded("sequencer DISK_LOW", change_log(free_bytes=1024, free_bytes_low=True)),
     failed("sequencer DISK_FULL", *FILL_FIRST_DISK),
     failed("sequencer DISK_FULL", *FILL_FIRST_DISK, FAIL_RETENTION, change("sequencer", index_failure="no space")),

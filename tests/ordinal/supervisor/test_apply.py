@@ -6,8 +6,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.plans.plan import Wanted
 from ordinal.admin.plans.writer import VenueWriter
-from ordinal.admin.start import select_from_config
+from ordinal.config.entity_checks import Entities
 from ordinal.config.loader import load_venue
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import summarize_reports, values
@@ -17,7 +18,6 @@ from tests.kit.waiting import wait_for
 
 pytestmark = pytest.mark.long
 
-UNCHANGED = "nothing to change: the venue already matches\n"
 SYM_3 = """[partition.sym-3]
 home = "sequencer"
 
@@ -85,7 +85,8 @@ async def test_interrupted_move_is_completed(venue: RunningVenue, monkeypatch: p
     edited = load_venue(venue.config)
     writer = VenueWriter(edited, venue.data)
     async with operator_peer(edited, venue.data) as peer:
-        await writer.commit(peer, (await writer.plan(select_from_config(edited, await writer.claim(peer)))).records)
+        await writer.claim(peer)
+        await writer.commit(peer, (await writer.plan(Wanted(Entities(edited.instruments)))).records)
         with pytest.raises(InterruptedError):
             await writer.reconcile(peer)
     assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_MOVED")]
@@ -106,7 +107,7 @@ async def test_delisted_instrument_returns_only_by_command(venue: RunningVenue) 
     delisted = "GAMA delisted: sym-2 position N\n"
     assert admin(venue, "instrument", "delist", "GAMA") == (0, delisted)
     assert summarize_reports(await bolt.frames(1)) == [("4", "DELISTED")]
-    assert apply(venue) == (0, f"{UNCHANGED}instrument[GAMA] stays delisted\n")
+    assert apply(venue) == (0, "nothing to change\ninstrument[GAMA] stays delisted\n")
     settings = ("--partition", "sym-2", "--tick", "0.01", "--lot", "1", "--largest-order", "1000000")
     assert admin(venue, "instrument", "add", "GAMA", *settings) == (0, "GAMA listed again, halted: sym-2 position N\n")
     await bolt.order("D2", "buy 10 GAMA 9.90")

@@ -71,7 +71,6 @@ async def test_restart_adds_partitions_a_member_and_a_gateway(tmp_path: Path) ->
             await member.log_off()
     with running_venue(tmp_path / "data", config) as venue:
         acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
-        assert apply(venue)[0] == 0
         dune = await venue.logged_on("DUNE-1", "secret")
         await trade_once(acme, dune, 1001, "HOTL")
         await trade_once(dune, bolt, 1002, "HOTL")

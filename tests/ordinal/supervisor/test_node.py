@@ -16,6 +16,7 @@ from ordinal import Client
 from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.local_streams import open_log
 from tests.kit.macos import imitate_in_new_processes, needs_linux
+from tests.kit.operations import administer, edit_config
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -70,14 +71,21 @@ def test_a_second_start_continues_from_the_data(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", SINGLE) as venue:
+def test_edit_that_a_start_cannot_apply_degrades_health_until_an_apply(tmp_path: Path) -> None:
+    config = write_demo(tmp_path, layout="single")
+    with running_venue(tmp_path / "data", config) as venue:
         venue.stop()
-    with running_venue(
-        tmp_path / "data", write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'), layout="single")
-    ) as venue:
-        warnings = venue.wait_for_events("the config differs from the venue")
-    assert [event["differences"] for event in warnings] == ['instrument[ALFA].tick: "0.01" -> "0.05"']
+    edit_config(config, ('tick = "0.01"', 'tick = "0.05"'), ('name = "ACME"', 'name = "ACME"\nmax_notional = 1000'))
+    with running_venue(tmp_path / "data", config) as venue:
+        wait_until(lambda: [it["name"] for it in venue.health()["checks"] if it["reason"]] == ["config"])
+        assert venue.health()["status"] == "degraded"
+        assert 'max_notional="1000"' in administer(venue, "participant", "list")
+        administer(venue, "instrument", "halt", "ALFA")
+        edit_config(config, ('[[session]]\ncomp_id = "ACME-2"', '[[session]]\ncomp_id = "ACME-3"'))
+        edit_config(tmp_path / "demo.credentials.toml", ("ACME-2", "ACME-3"))
+        changes = ['instrument[ALFA].tick: "0.01" -> "0.05"', "session[ACME-3] added", "session[ACME-2] removed"]
+        assert venue.report("apply")["changes"] == changes
+        venue.wait_until_healthy()
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ from exchange.records.trading.entities import Asset, InstrumentDefaults, Token
 from exchange.records.trading.phases import UTC, Schedule
 from exchange.records.trading.reference_data import (
     AssetSet,
+    ConfigApplied,
     InstrumentDefaultsSet,
     JoiningClosed,
     JoiningOpened,
@@ -46,7 +47,7 @@ WELL_FORMED = [
     AssetSet(Asset(name="USD", scale=2)), SessionRemoved("ACME-3", "jane", "ticket 8"), SessionDisabled("ACME-3", True),
     TokenRevoked("ops"), RulesSet(Rules.RELEASE_1_1), JoiningClosed(), ParticipantJoined("ACME"),
     JoiningOpened(participant_set("joining").participant, "K7M2QX", 200),
-    InstrumentDefaultsSet(InstrumentDefaults(price_protection="5%")),
+    InstrumentDefaultsSet(InstrumentDefaults(price_protection="5%")), ConfigApplied("user:ana"),
 ]  # fmt: skip
 
 

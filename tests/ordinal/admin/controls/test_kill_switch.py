@@ -151,7 +151,6 @@ async def test_switch_reaches_a_partition_that_is_added_later(tmp_path: Path) ->
         await kill_acme(venue)
     add_sym_3(config)
     with running_venue(tmp_path / "data", config) as venue:
-        assert "instrument[HOTL] added" in venue.output("apply")
         await check_acme_is_killed_in_sym_3(venue)
 
 

@@ -115,16 +115,15 @@ async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_p
     add_credentials(tmp_path, "".join(f'{name} = "{text}"\n' for name, text in hashes.items()))
     assert ordinal("book", str(config), "ECHO", "--data", str(stopped.data)).returncode == 0
     with running_venue(stopped.data, config, None, "--bots") as venue:
-        wait_until(
-            lambda: venue.poll_events("the config differs from the venue"),
-            lambda events: any("passwords.GONE-1 names no session" in event["differences"] for event in events),
+        assert venue.wait_for_events("edits not applied")[0]["problems"].startswith(
+            "passwords.GONE-1: names no session"
         )
         (await venue.logged_on("DUNE-1", "by a start")).close()
         await until(lambda: all(read_book(venue, "ECHO")), interval_s=0.2)
         credentials = tmp_path / "demo.credentials.toml"
         credentials.write_text(credentials.read_text().replace(hashes["DUNE-1"], PASSWORD_HASH))
         code, printed = apply(venue, "--confirm")
-        assert (code, "session[DUNE-1].password changed" in printed, "DUNE-DC] added" in printed) == (0, True, True)
+        assert (code, "session[DUNE-1].password changed" in printed, "GONE-1 stays" in printed) == (0, True, True)
 
 
 def test_the_first_start_rejects_an_unknown_name(tmp_path: Path) -> None:

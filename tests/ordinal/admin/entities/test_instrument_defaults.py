@@ -1,6 +1,5 @@
 """Which instruments get the venue's defaults, and what a start makes of a config that has them."""
 
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,17 +9,13 @@ import pytest
 from exchange.records.tables import read_table
 from exchange.records.trading.entities import Instrument, InstrumentDefaults
 from exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
-from exchange.records.trading.rules import LATEST_RULES
 from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.updates import UpdateReader
-from ordinal.admin.plans.plan import Wanted, plan_changes
-from ordinal.admin.start import list_differences
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
 from tests.kit.configs import demo_venue, replace_once
-from tests.kit.records import instrument_set, participant_set
 
 FACTS = demo_venue(clearing=True).facts
 SPOT = {"symbol": "X", "tick": "0.5", "lot": "1", "largest_order": "10"}
@@ -96,18 +91,6 @@ def test_config_is_checked_with_its_defaults(tmp_path: Path) -> None:
     write_template(tmp_path / "a", "prediction", ('lot = "1"', 'lot = "1"\nmaker_fee = "-1"'))
     with pytest.raises(ConfigError, match=r"instrument\[RAIN].price_protection: .* from instrument_defaults"):
         write_template(tmp_path / "b", "prediction", ('"10%"', '"0.005"'))
-
-
-def test_start_reports_only_what_the_file_is_expected_to_have(tmp_path: Path) -> None:
-    venue = replace(write_template(tmp_path, "prediction"), tokens={})
-    state = VenueState(plan_changes(VenueState(), Wanted(venue.entities, rules=LATEST_RULES), venue.facts, 0).records)
-    for record in (participant_set("ada"), instrument_set("SNOW")):
-        state.apply(msgspec.structs.replace(record, who="user:ana"))
-    assert list_differences(venue, state) == []
-    assert list_differences(replace(venue, instruments=(), instrument_defaults=None), state) == [
-        "instrument[RAIN] is not in the file",
-        "instrument_defaults is not in the file",
-    ]
 
 
 @pytest.mark.parametrize(

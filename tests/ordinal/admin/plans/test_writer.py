@@ -11,7 +11,6 @@ from unittest.mock import AsyncMock
 
 import msgpack
 import pytest
-from msgspec import structs
 
 from exchange.hosting import releases
 from exchange.hosting.pending_commands import PendingCommand, PendingCommands
@@ -304,8 +303,8 @@ async def test_outdated_venue_stays_as_it_is_until_a_start_can_succeed(
             pytest.raises(UsageError, match=r"cannot run beside release 1\.5, which runs in gateway-1; stop the whole"),
         ):
             await publish_reference_data(WITH_LEDGER, tmp_path, safe_mode=Attribution("user:ana", ""))
-        with pytest.raises(ConfigError, match=r"venue\.require_credit_check: true, but "):
-            await publish_reference_data(replace(WITH_LEDGER, require_credit_check=True), tmp_path)
+        with pytest.raises(ConfigError, match=r"session\[ACME-1].comp_id: same as the venue's CompID"):
+            await publish_reference_data(replace(WITH_LEDGER, comp_id="ACME-1"), tmp_path)
         with pytest.raises(UnreachableError, match=r"the rules of release 1\.0, and must be upgraded first; stop it"):
             await change(tmp_path, onboarding("EAST"))
         assert await read_plans() == before
@@ -409,43 +408,11 @@ async def test_listing_that_a_start_completes_after_a_loss_is_halted(
     assert {symbol: it.halted for symbol, it in listings.items()} == {"GAMA": False, "DLTA": False, "LATE": True}
 
 
-async def test_only_the_first_start_applies_entities_and_needs_passwords(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_first_start_needs_passwords(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running("local", tmp_path, monkeypatch):
         with pytest.raises(ConfigError, match=r"session\[ACME-1\].password: missing"):
             await publish_reference_data(replace(VENUE, password_hashes={}), tmp_path)
-        assert await publish_reference_data(VENUE, tmp_path)
-        session = structs.replace(VENUE.sessions[0], throttle=True)
-        await change(tmp_path, Wanted(Entities(sessions=(session,)), {session.comp_id: "set by command"}))
-        edited = replace(VENUE, participants=(*VENUE.participants, Participant(name="DUNE")))
-        for venue in (edited, replace(VENUE, password_hashes={})):
-            assert not await publish_reference_data(venue, tmp_path)
-        async with operator_peer(VENUE, tmp_path) as peer:
-            state = await VenueWriter(VENUE, tmp_path).claim(peer)
-    stored = state.sessions[session.comp_id]
-    assert (stored.session.throttle, stored.password_hash, "DUNE" in state.participants) == (
-        True,
-        "set by command",
-        False,
-    )
-
-
-async def test_token_follows_the_credentials_file_until_a_command_changes_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def start(*names: str) -> dict[str, str]:
-        await publish_reference_data(
-            replace(VENUE, tokens={it.lower(): Token(name=it, role="administrator") for it in names}), tmp_path
-        )
-        async with operator_peer(VENUE, tmp_path) as peer:
-            return {name: it.token.role for name, it in (await VenueWriter(VENUE, tmp_path).claim(peer)).tokens.items()}
-
-    async with running("local", tmp_path, monkeypatch):
-        assert await start("a", "b", "c") == dict.fromkeys("abc", "administrator")
-        await change(tmp_path, Wanted(Entities(tokens=(Token(name="a", role="viewer"),)), revoked_tokens=("b",)))
-        assert await start("a", "b", "d") == {"a": "viewer", "d": "administrator"}
-        assert await start("B") == {"a": "viewer"}  # the revoked secret under a new name
+        assert [await publish_reference_data(VENUE, tmp_path) for _ in range(2)] == [True, False]
 
 
 async def test_no_name_or_reason_makes_a_token_follow_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -531,17 +498,6 @@ async def test_another_service_knows_keys_and_completes_a_plan(
         finally:
             following.cancel()
             await asyncio.wait([following])
-
-
-async def test_start_that_requires_the_credit_check_names_who_lacks_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with running("local", tmp_path, monkeypatch):
-        await publish_reference_data(VENUE, tmp_path)
-        with pytest.raises(
-            ConfigError, match=r"require_credit_check: .* have no credit check: ACME, BOLT, CRUX; start"
-        ):
-            await publish_reference_data(replace(VENUE, require_credit_check=True), tmp_path)
 
 
 async def test_requested_safe_mode_reaches_each_partition_before_all_that_the_start_changes(
