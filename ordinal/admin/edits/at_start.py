@@ -9,6 +9,8 @@ import msgspec
 
 from exchange.records.tables import InvalidKeysError, Problem, Table
 from exchange.records.trading.entities import Participant
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.reference.trading_calendar import find_period
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import LogError
@@ -153,6 +155,7 @@ async def _plan(peer: OperatorPeer, writer: VenueWriter, venue: Venue, files: Ap
         raise InvalidKeysError(problems)
     plan = await writer.plan(wanted)
     problems += (Problem(it.key, explain_halt(symbol)) for symbol, _, changes in plan.interruptions for it in changes)
+    problems += _find_ended_auction(state, plan)
     remedy = "keep them in its scope, or apply it with `confirm` (--confirm)"
     problems += (it._replace(message=f"{it.message}; {remedy}") for it in find_narrowed(state, plan.records))
     if problems:
@@ -173,3 +176,13 @@ def _find_cancels(state: VenueState, wanted: Wanted) -> Iterator[Problem]:
         is_changed = it.closing_time != state.last_settings[it.symbol].closing_time
         if is_changed and it.closing_time is not None and it.closing_time <= time.time_ns():
             yield Problem(f"instrument[{it.symbol}].closes_at", f"a time that has passed {_MAY_CANCEL}")
+
+
+def _find_ended_auction(state: VenueState, plan: Plan) -> Iterator[Problem]:
+    """Yield a problem if a new schedule ends a scheduled auction now, which would uncross and cancel its orders."""
+    now, old = time.time_ns(), state.calendar.schedule
+    if old is None or not (phase := find_period(old, now).phase).is_auction:
+        return
+    for new in (record.schedule for record in plan.records if isinstance(record, CalendarSet)):
+        if new is None or find_period(new, now).phase is not phase:
+            yield Problem("schedule", f"ending the auction that is under way {_MAY_CANCEL}")

@@ -63,6 +63,8 @@ class Comparison:
     current: Mapping[str, Settings]
     memory: Memory | None
     is_start: bool
+    has_other_nodes: bool
+    """Whether other nodes have files of their own, which may be newer."""
 
     def list_different(self) -> list[str]:
         """Return the keys of the entries that differ. `find_edits` needs their versions."""
@@ -136,13 +138,15 @@ class Comparison:
 
     def _add_deletion(self, edits: Edits, key: str, history: Sequence[Version]) -> None:
         verdict, kind, recalled = self._judge(key, EXISTS, history), split_key(key)[0], self._recall(key)
-        if recalled and recalled.get(HASH) != self.current[key].get(HASH):
-            return  # the deleted secret was replaced already
+        *_, creation = _list_changes(history, EXISTS)
+        *_, secret = _list_changes(history, HASH)
+        if kind in _CREDENTIALS and not secret.is_from_files and recalled.get(HASH) != secret.value:
+            return  # a command has replaced the deleted secret already
         if self.memory is None:
-            # A file need not have what a command has changed. And a wrong guess must not end a member's session.
-            if not all(it.is_from_files for it in history):
-                return
-            verdict = _Verdict.EDIT if kind == "token" else _Verdict.DOUBTFUL
+            if not creation.is_from_files:
+                return  # a file need not have what a command has added
+            # A wrong guess must not end a member's session. But a deleted token may have leaked.
+            verdict = _Verdict.EDIT if kind == "token" and not self.has_other_nodes else _Verdict.DOUBTFUL
         if verdict is _Verdict.COMMAND or (self.is_start and verdict is _Verdict.OUTDATED):
             return
         edits.deleted.append(key)

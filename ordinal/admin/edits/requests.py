@@ -55,8 +55,11 @@ async def find_edits(
     if memory is None or not is_start:  # only the plan log then knows what the files have had
         keys.update(f"session[{name}]" for name in state.sessions if find_token_name(name) is None)
         keys.update(f"token[{name}]" for name in state.tokens.keys() - state.joined)
+    if memory is None:
+        keys.update(f"instrument[{symbol}]" for symbol in state.instruments)
     unread = set() if files.tokens is not None else {it for it in keys if split_key(it)[0] in ("token", PASSWORDS)}
-    comparison = Comparison(tables, settings, list_current(state, keys - unread), memory, is_start)
+    current = list_current(state, keys - unread)
+    comparison = Comparison(tables, settings, current, memory, is_start, bool(peer.venue.nodes))
     different = comparison.list_different()
     versions = trace_versions(await peer.read(COMMAND, plans.STREAM) if different else (), different)
     recalled = {} if memory is None else {key: it for key, it in memory.entries.items() if key in unread}

@@ -8,11 +8,12 @@ from msgspec import structs, to_builtins
 from exchange.records.authors import Author, Origin
 from exchange.records.tables import InvalidKeysError
 from exchange.records.trading.entities import NAME_KEYS, Token
-from exchange.records.trading.reference_data import ConfigApplied, TokenRevoked, TokenSet
+from exchange.records.trading.reference_data import CONFIG, ConfigApplied, TokenRevoked, TokenSet
+from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import system_reason_of
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.edits.comparison import Edits, doubt_deletion
-from ordinal.admin.edits.entries import ARRAYS, CALENDAR, PASSWORDS, list_tables, split_key
+from ordinal.admin.edits.entries import ARRAYS, CALENDAR, PASSWORDS, list_tables
 from ordinal.admin.edits.memory import Memory, load_memory, save_memory
 from ordinal.admin.edits.requests import ask_about_descendants, build_request, find_edits, find_unchecked
 from ordinal.admin.entities.entity_routes import (
@@ -44,8 +45,8 @@ async def apply_config(context: Context, parameters: Request, body: ApplyConfig)
     """
     is_copy = body.is_copy or Author.decode(context.who).origin is not Origin.USER
     log = context.writer.log
-    await context.read_state()
-    if body.merge or body.only_new or (is_copy and not _is_complete(body, load_memory(context.data_dir, log))):
+    state = await context.read_state()
+    if body.merge or body.only_new or (is_copy and not _can_be_copy(body, state, load_memory(context.data_dir, log))):
         return await apply_entities(context, parameters, body)
     tokens = _read_tokens(context, body)
     body = structs.replace(body, password_hashes=await read_password_hashes(context, body))
@@ -72,13 +73,16 @@ async def apply_config(context: Context, parameters: Request, body: ApplyConfig)
     return result
 
 
-def _is_complete(copy: ApplyConfig, own: Memory | None) -> bool:
-    """Return whether a file can be a copy of the config, because it has all of the config that cannot be removed."""
-    names = {f"{kind}[{it.get(NAME_KEYS[model])}]" for kind, model in ARRAYS.items() for it in getattr(copy, kind)}
+def _can_be_copy(file: ApplyConfig, state: VenueState, own: Memory | None) -> bool:
+    """Return whether a file has at least half of the config's entities that cannot be removed."""
+    names = {f"{kind}[{it.get(NAME_KEYS[model])}]" for kind, model in ARRAYS.items() for it in getattr(file, kind)}
     permanent = {
-        key for key in (own.entries if own else ()) if split_key(key)[0] in ("participant", "account", "asset")
+        key
+        for kind in ("participant", "account", "asset")
+        for name, record in getattr(state, f"{kind}s").items()
+        if (key := f"{kind}[{name}]") in (own.entries if own else ()) or (own is None and record.who == CONFIG)
     }
-    return bool(permanent) and permanent <= names
+    return 0 < len(permanent) <= 2 * len(permanent & names)
 
 
 def _read_tokens(context: Context, body: ApplyConfig) -> dict[str, Token]:
@@ -101,8 +105,9 @@ async def _plan_edits(
     state, facts = context.writer.log.state, context.venue.facts
     if body.prune:  # the whole config counts, and `plan_apply` finds what it lacks
         edits.tables |= {key: it for key, it in list_tables(body).items() if not key.startswith(("token", PASSWORDS))}
-        edits.deleted, edits.doubts, edits.notes = [it for it in edits.deleted if it.startswith("token")], [], []
-    elif is_copy:
+        edits.deleted, edits.notes = [it for it in edits.deleted if it.startswith("token")], []
+        edits.doubts = [it for it in edits.doubts if it.key in edits.deleted]  # a revocation cannot be undone
+    if is_copy:
         edits.doubts = [*dict.fromkeys((*edits.doubts, *map(doubt_deletion, edits.deleted)))]
     edits.tables.setdefault(CALENDAR, to_builtins(state.calendar.calendar))  # this renews the time zone's offsets
     wanted, reader, futile = build_request(state, facts, body, edits)

@@ -5,6 +5,7 @@ import re
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,8 @@ import pytest
 from exchange.records.trading.entities import Participant, Session, Token
 from exchange.reference.venue_state import VenueState
 from ordinal.admin import operator_peer as peers
+from ordinal.admin.edits.comparison import Comparison
+from ordinal.admin.edits.entries import EXISTS, HASH, Version
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.cli.app import run_command
@@ -334,6 +337,68 @@ async def test_deletion_from_a_copy_needs_confirm(node: Node, tmp_path: Path) ->
     assert (await node.start(), [*(await node.state()).sessions], [*(await node.state()).tokens]) == (
         True, ["ACME-DC"], ["ops"],
     )  # fmt: skip
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+async def test_deletion_of_a_member_from_a_copy_is_not_ignored(node: Node, tmp_path: Path, forgets: bool) -> None:
+    if forgets:
+        (node.data / "run" / "applied-config").unlink()
+    (copy := tmp_path / "copy.toml").write_text(
+        CONFIG.replace(BOLT_1, "").replace('[[participant]]\nname = "BOLT"', "")
+    )
+    code, lines = await node.apply(file=copy)
+    assert (code, "session[BOLT-1]" in [it.partition(":")[0] for it in lines]) == (2, True)
+
+
+async def test_copy_revokes_no_token_without_confirm_even_with_prune(node: Node, tmp_path: Path) -> None:
+    (copy := tmp_path / "copy.toml").write_text(CONFIG)
+    (credentials := tmp_path / "copy.credentials.toml").touch(0o600)
+    credentials.write_text(CREDENTIALS.replace(OPS, ""))
+    code, lines = await node.apply("--prune", file=copy)
+    assert (code, lines[0].partition(":")[0], [*(await node.state()).tokens]) == (2, "token[ops]", ["ops"])
+
+
+async def test_deleted_token_goes_although_another_node_has_rotated_it(
+    node: Node, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    other = Node(tmp_path / "n2", capsys)
+    assert await other.start()
+    edit_config(node.credentials, (hash_token("ops"), hash_token("rotated")))
+    assert (await node.apply())[0] == 0
+    delete(other.credentials, OPS)
+    assert (await other.start(), (await node.state()).tokens) == (True, {})
+
+
+@pytest.mark.parametrize("deleted", [BOLT_1, CONFIG[CONFIG.index("[[instrument]]") : CONFIG.index("[[participant]]")]])
+async def test_without_a_memory_a_deletion_is_noticed_although_a_command_has_changed_the_entity(
+    node: Node, deleted: str
+) -> None:
+    await node.admin().change_password("BOLT-1", "new")
+    await node.admin().change_instrument("BTC/USD", {"largest_order": "70"})
+    node.forget()
+    delete(node.config, deleted)
+    assert not await node.start()
+
+
+@pytest.mark.parametrize(("has_other_nodes", "doubts"), [(False, []), (True, ["token[ops]"])])
+def test_new_node_of_a_cluster_revokes_no_token_that_its_file_lacks(has_other_nodes: bool, doubts: list[str]) -> None:
+    settings = {EXISTS: True, HASH: hash_token("ops")}
+    comparison = Comparison({}, {}, {"token[ops]": settings}, None, is_start=True, has_other_nodes=has_other_nodes)
+    edits = comparison.find_edits({"token[ops]": [Version(1, is_from_files=True, settings=settings)]})
+    assert (edits.deleted, [it.key for it in edits.doubts]) == (["token[ops]"], doubts)
+
+
+async def test_start_does_not_end_an_auction(new: Node) -> None:
+    hour = datetime.now(UTC).hour
+    edit_config(new.config, (REQUIRED, f'{REQUIRED}\ntime_zone = "Etc/GMT{hour - 12:+d}"'))  # it is about noon there
+    days = '["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]'
+    schedule = f'[schedule]\nopening_auction = "09:00"\ncontinuous = "15:00"\nclose = "17:00"\nweekdays = {days}\n'
+    edit_config(new.config, append=schedule)
+    assert await new.start()
+    edit_config(new.config, ('"09:00"', '"14:30"'))
+    assert not await new.start()
+    edit_config(new.config, ('"14:30"', '"10:00"'))
+    assert await new.start()
 
 
 async def test_old_secret_is_refused_and_its_deletion_spares_the_new_one(node: Node) -> None:
