@@ -44,7 +44,9 @@ def enforce_lists(context: ssl.SSLContext, pem: bytes) -> None:
             digest = hashlib.sha256(certificate).digest()
             if self.session_reused and digest in accepted:
                 return
-            if self.session_reused or any(_is_revoked(it, revoked) for it in self.get_verified_chain()):
+            if self.session_reused or any(
+                _is_revoked(it, revoked, it != certificate) for it in self.get_verified_chain()
+            ):
                 raise _create_error()
             accepted.add(digest)
 
@@ -64,10 +66,12 @@ def _read_lists(pem: bytes) -> _Revoked:
     return revoked
 
 
-def _is_revoked(certificate: bytes, revoked: _Revoked) -> bool:
+def _is_revoked(certificate: bytes, revoked: _Revoked, is_authority: bool) -> bool:
     try:
         fields = read_signed_fields(certificate)
-        serial, _algorithm, issuer, *_ = (content for tag, content in fields if tag != VERSION_TAG)
+        serial, _algorithm, issuer, _validity, subject, *_ = (it for tag, it in fields if tag != VERSION_TAG)
+        if is_authority and issuer == subject:
+            return False  # a root often has the same serial number as the first certificate that it has issued
         if (key_ids := revoked.get((_read_name(issuer), serial))) is None:
             return False
         # Two CAs can have the same name, and number their certificates alike.

@@ -126,7 +126,10 @@ def _check_separate_disk(venue: Venue, data_dir: Path, committer: Process) -> No
     original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
     if not venue.trial and is_same_disk(directory, original):
         problem = f"this second disk is on the file system of {original}, so one failure would lose both logs"
-        remedy = f"mount its own disk there or, if nothing is at stake, set trial = true in [venue] of {venue.file}"
+        remedy = (
+            f"mount its own disk there, or remove it from {venue.file}; if nothing is at stake, set trial = true in"
+            " [venue]"
+        )
         raise UsageError(f"{directory}: {problem}; {remedy}")
 
 

@@ -316,7 +316,9 @@ class _Planner:
         # Keep `halted` from the earlier listing. A partition that has not received that listing yet gets only this
         # record, and must still start the instrument halted.
         self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
-        if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
+        halting = [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]
+        # An announced result has closed the book already, and a halt would withdraw it.
+        if halting and new.symbol not in self._state.announced:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
 
     def _delist(self, symbol: str) -> None:

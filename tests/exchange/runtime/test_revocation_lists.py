@@ -24,7 +24,9 @@ CLIENTS = {
 }
 AUTHORITIES = (
     ROOT.cert_pem.bytes()
-    + create_list(ROOT, STOLEN.cert_chain_pems[0], REVOKED_INTERMEDIATE.cert_pem)
+    + create_list(
+        ROOT, STOLEN.cert_chain_pems[0], REVOKED_INTERMEDIATE.cert_pem, ROOT.cert_pem
+    )  # a root's number revokes nothing
     + WITHOUT_LIST.cert_pem.bytes()
     + create_list(INTERMEDIATE, STOLEN_BELOW.cert_chain_pems[0], has_key_id=True)
     + create_list(REVOKED_INTERMEDIATE)

@@ -101,8 +101,8 @@ def test_first_start_refuses_a_second_disk_that_is_not_mounted(config: Path, tmp
         prepare_start(load_venue(config), None)
     assert str(refused.value) == (
         f"{tmp_path}/second: this second disk is on the file system of {tmp_path}/data/venue, so one failure would "
-        "lose both logs; mount its own disk there or, if nothing is at stake, "
-        f"set trial = true in [venue] of {config}"
+        f"lose both logs; mount its own disk there, or remove it from {config}; if nothing is at stake, "
+        "set trial = true in [venue]"
     )
     assert prepare_start(load_venue(set_trial(config, True)), None) == tmp_path / "data/venue"
 

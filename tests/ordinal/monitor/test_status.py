@@ -160,7 +160,7 @@ def test_every_fault_at_once_fits_on_one_screen() -> None:
     causes = tuple(Cause("sequencer", code, 1, "a long reason " * 100) for code in Code)
     lines = show(build_status(health=Health("failed", (), causes=causes), processes=list_processes(15)))
     assert sum(math.ceil(len(line) / 80) for line in lines) <= 23
-    assert (lines[3].split(",")[0], lines[3][-11:]) == ("  also: sequencer reports SERVICE_FAILED", "and 44 more")
+    assert (lines[3].split(",")[0], lines[3][-11:]) == ("  also: sequencer reports SERVICE_FAILED", "and 45 more")
 
 
 def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:

@@ -88,7 +88,7 @@ async def test_a_start_fails_if_the_sequencer_fails_after_it_was_ready(
 ) -> None:
     published = asyncio.Event()
 
-    async def publish_forever(*_: object) -> None:
+    async def publish_forever(*_: object, **__: object) -> None:
         published.set()
         await asyncio.Future()
 

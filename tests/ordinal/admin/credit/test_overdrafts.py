@@ -511,10 +511,6 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await wait_for_terms(desk, rain, status="closed", announced_price="0", settles_at=settles_at)
     assert await buyer.list_orders() == []
     assert (await desk.ledger.get_balances(buyer.name)).balances[rain].total == "100"
-    await desk.admin.withdraw_result(rain)  # a move needs a halt, which must come before the result
-    await desk.admin.change_instrument(rain, {"closes_at": "2020-01-01T00:00:00Z"})
-    await desk.admin.halt(rain)
-    await desk.admin.settle(rain, "0", after_s=3_600)
     await desk.admin.change_instrument(rain, {"partition": "sym-2"})
     await wait_for_terms(desk, rain, partition="sym-2", status="closed", announced_price="0", open_interest="100")
 
