@@ -58,10 +58,11 @@ async def apply_edits(
     problems += undecided.values()
     reported = {it.key for it in problems}
     problems += (it for it in find_unchecked(writer.log.state, venue.facts, Wanted()) if it.key not in reported)
-    if problems:
-        log.warning("edits not applied", problems=_summarize([f"{it.key}: {it.message}" for it in problems]))
-    # What is held back keeps its old memory, and so is found again. Without one, the plan log must judge it again.
     held = edited - {*edits.tables, *edits.deleted}
+    if problems:
+        reasons = _summarize([f"{it.key}: {it.message}" for it in problems])
+        log.warning("edits not applied", problems=reasons, held_back=_summarize([*_list_held(held, applied, memory)]))
+    # What is held back keeps its old memory, and so is found again. Without one, the plan log must judge it again.
     if memory is not None:
         applied.entries.update({key: memory.entries.get(key, {}) for key in held})
         applied.behind.update({key: memory.behind.get(key, memory.end) for key in held})
@@ -74,6 +75,13 @@ async def apply_edits(
             forget_unapplied(data_dir)
     except OSError as error:  # the venue reports a full disk itself, and must start for that
         log.error("cannot remember the config", reason=system_reason_of(error))
+
+
+def _list_held(held: set[str], files: Memory, memory: Memory | None) -> Iterator[str]:
+    """Yield each edit that is held back. One problem holds back its whole entry, and so maybe a tightened limit."""
+    for key in sorted(held):
+        new, old = files.entries.get(key), memory.entries.get(key) if memory else None
+        yield from (f"{key}.{it}" for it in new | old if new.get(it) != old.get(it)) if new and old else (key,)
 
 
 def _summarize(lines: list[str]) -> str:

@@ -12,6 +12,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+from structlog.testing import capture_logs
 
 from exchange.records.trading.entities import Participant, Session, Token
 from exchange.reference.venue_state import VenueState
@@ -217,6 +218,14 @@ async def test_start_cancels_no_order_and_never_fails(node: Node, edit: tuple[st
     before = await node.admin().dump_config()
     edit_config(node.config, edit)
     assert (await node.start(), await node.admin().dump_config()) == (False, before)
+
+
+async def test_start_names_a_limit_that_waits_for_another_edit(node: Node) -> None:
+    edit_config(node.config, ('tick = "0.01"', 'tick = "0.05"'), ("largest_order = 100", "largest_order = 2"))
+    with capture_logs() as logged:
+        await node.start()
+    held = [it["held_back"] for it in logged if it["event"] == "edits not applied"]
+    assert held == ["instrument[BTC/USD].tick | instrument[BTC/USD].largest_order"]
 
 
 @pytest.mark.parametrize("forgets", [False, True])
