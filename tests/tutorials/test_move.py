@@ -53,7 +53,7 @@ def test_a_venue_from_init_moves_to_three_nodes(tmp_path: Path) -> None:
             for node in ("n1", "n2", "n3"):
                 start(stack, terminal, node, SERVER)
             # The servers may not be listening yet.
-            wait_until(lambda: "is ready to move" in terminal.run(f"{PREPARE.strip()} || true"))
+            wait_until(lambda: terminal.run(f"{PREPARE.strip()} 2>&1 || true"), lambda it: "the venue can move" in it)
         assert "its old log is retired" in terminal.run(MOVE)
         for node in ("n1", "n2", "n3"):
             start(stack, terminal, node, NODE)
