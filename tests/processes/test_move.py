@@ -150,7 +150,7 @@ async def test_a_venue_moves_to_a_cluster_and_back_with_everything(tmp_path: Pat
                     await check_cancel_on_disconnect(venue, f"EARLY-{count}")
                 (tmp_path / "digests").write_text(venue.output("backup", "--add", backups))
                 assert "the venue is running; stop it" in try_move(first, cluster).stderr
-                assert "is ready to move" in move(first, cluster, "--prepare")
+                assert "the venue can move" in move(first, cluster, "--prepare")
                 send_order(market.acme, "LATE", "buy 1 DLTA 10.00")
             assert "take a new backup" in move(first, cluster)
         for refused in (first.run("run"), first.run("backup", "--add", backups), first.run("admin", "kill", "venue")):
