@@ -29,11 +29,11 @@ from sqlalchemy.types import TypeEngine
 Fees = tuple[tuple[str, Decimal], ...]
 """Fees as (currency, amount) pairs, sorted by currency and without zero amounts. An unreported currency is empty."""
 
-VERSION = "0002"
-"""The schema version. Every release so far has 0002. No release had 0001, so nothing reads that.
+VERSION = "0003"
+"""The schema version. Releases 1.0 to 2.0 have 0002. No release had 0001, so nothing reads that.
 
 A database of any release must open, whole, in every later one. So a change of a table, or of what a column holds, needs
-a new version and a migration from the previous one, in the transaction of `Database.create`. Only an unknown version
+a new version and a step in migration.py. Only an unknown version
 may be refused. tests/golden/releases/test_dropcopy_samples.py tests the migrations on the databases of each release.
 """
 metadata = MetaData()

@@ -27,6 +27,7 @@ from sqlalchemy.exc import ArgumentError
 
 from exchange.runtime.files import make_directory, path_exists
 from exchange.runtime.remedies import format_command, format_install_remedy
+from ordinal.dropcopy.database.migration import migrate
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 
@@ -114,7 +115,9 @@ class Database:
             with self.write() as connection:
                 if not self.file:
                     connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
-                if not _read_version(connection):
+                if version := _read_version(connection):
+                    migrate(connection, version)
+                else:
                     create_tables(connection)
                     connection.execute(insert(source).values(identity=identity))
         self.verify(identity)

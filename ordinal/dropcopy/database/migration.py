@@ -1,0 +1,23 @@
+"""Brings the database of an earlier release to the current schema."""
+
+from collections.abc import Callable
+
+from sqlalchemy import Connection, update
+
+from ordinal.dropcopy.database.schema import schema_version
+
+
+def _migrate_0002(connection: Connection) -> str:
+    """Add what release 2.1 has."""
+    return "0003"
+
+
+MIGRATIONS: dict[str, Callable[[Connection], str]] = {"0002": _migrate_0002}
+"""By schema version, the function that migrates from it and returns the next version."""
+
+
+def migrate(connection: Connection, version: str) -> None:
+    """Apply all migrations from `version` on. They share the caller's transaction, so a crash leaves no part of one."""
+    while step := MIGRATIONS.get(version):
+        version = step(connection)
+        connection.execute(update(schema_version).values(version_num=version))
