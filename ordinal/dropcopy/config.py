@@ -24,7 +24,6 @@ from pydantic import (
     PositiveInt,
     ValidationError,
     ValidationInfo,
-    field_validator,
     model_validator,
 )
 
@@ -42,6 +41,7 @@ from ordinal.config_paths import (
     warn_if_beside_target,
 )
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
+from ordinal.dropcopy.trade_dates import TradeDates
 
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
 _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
@@ -74,6 +74,15 @@ _SQLITE = "sqlite:///"
 _RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
 
 
+def _check_local(time: dt.time) -> dt.time:
+    if time.tzinfo:
+        raise ValueError('expected a local time such as "16:00"')
+    return time
+
+
+LocalTime = Annotated[dt.time, AfterValidator(_check_local)]
+
+
 class ResetCalendar(BaseModel):
     """A weekly schedule of resets: a local time on some days of the week.
 
@@ -83,15 +92,8 @@ class ResetCalendar(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     days: tuple[Weekday, ...] = Field(default=_WEEKDAYS, min_length=1)
-    time: dt.time
+    time: LocalTime
     time_zone: ZoneInfo
-
-    @field_validator("time")
-    @classmethod
-    def _check_local(cls, time: dt.time) -> dt.time:
-        if time.tzinfo:
-            raise ValueError('expected a local time such as "16:00"')
-        return time
 
     def previous_reset(self, now: UtcNs) -> UtcNs:
         """Return the last reset at or before `now`."""
@@ -380,7 +382,7 @@ class InstrumentTerms(StrictTable):
 
 
 class Booking(StrictTable):
-    """`[booking]`: the accounts and fees of fills."""
+    """`[booking]`: the accounts, fees and trade dates of fills."""
 
     default_account: Name
     """The account of a fill without Account(1)."""
@@ -389,6 +391,13 @@ class Booking(StrictTable):
     """The member's accounts. In a TradeCaptureReport with two sides, only the sides of these accounts are booked."""
     fees: Literal["reported", "configured"] = "reported"
     """Whether a fee that the venue reports takes precedence over the instrument's `fee_rate`."""
+    day_end: LocalTime = dt.time()
+    time_zone: ZoneInfo = ZoneInfo("UTC")
+
+    @property
+    def trade_dates(self) -> TradeDates:
+        """The member's days."""
+        return TradeDates(self.day_end.replace(microsecond=0), self.time_zone)
 
 
 class Reporting(StrictTable):
