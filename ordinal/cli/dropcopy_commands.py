@@ -106,12 +106,15 @@ def status(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
 
     Example: ordinal dropcopy status config/dropcopy.toml
     """
+    from ordinal.dropcopy.database.change_feed import read_feed_consumers
+
     with _open(file, db) as (config, database), database.read() as connection:
         health = _read_health(connection, config)
+        feed_consumers = list(map(asdict, read_feed_consumers(connection, time.time_ns())))
     if as_json:
-        print(json.dumps(asdict(health)))
+        print(json.dumps(asdict(health) | {"feed_consumers": feed_consumers}))
     else:
-        print_health(health)
+        print_health(health, feed_consumers)
     raise typer.Exit(0 if health.is_ready else 1)
 
 

@@ -45,7 +45,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) ->
     print_rows(({column: _select_value(row, column) for column in columns} for row in rows), empty="  ".join(columns))
 
 
-def print_health(health: IngestionHealth) -> None:
+def print_health(health: IngestionHealth, feed_consumers: Sequence[Mapping[str, object]]) -> None:
     """Print the output of `status`."""
     end, window = health.last_position or 0, health.resend_window
     print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")
@@ -65,6 +65,10 @@ def print_health(health: IngestionHealth) -> None:
         ("consumer", "watermark", "lag"),
         ({"consumer": it.name, "watermark": it.watermark, "lag": end - it.watermark} for it in health.consumers),
     )
+    if feed_consumers:
+        print()
+        columns = ("feed_consumer", "watermark", "lag", "lag_s")
+        print_table(columns, ({**it, "feed_consumer": it["name"]} for it in feed_consumers))
     if health.holes:
         print()
         print_table(

@@ -7,12 +7,13 @@ message, so the number of series is bounded.
 import asyncio
 import errno
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
+from sqlalchemy import Connection
 
 from exchange.runtime.installation import INSTALLATION
 from exchange.runtime.output import count_dropped_lines
@@ -20,11 +21,11 @@ from exchange.runtime.reasons import is_temporary, suggest_listen_remedy
 from ordinal.api.addresses import is_loopback
 from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
+from ordinal.dropcopy.database.change_feed import FeedConsumer, read_feed_consumers
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
 from ordinal.dropcopy.health import (
     ConsumerFacts,
-    Facts,
     IngestionHealth,
     add_changed_files,
     assess_health,
@@ -42,29 +43,47 @@ _LIMITS = ListenerLimits(
 )
 
 
+class _SharedQuery[Result]:
+    """A query that concurrent callers share, so that a hung database blocks only one thread."""
+
+    def __init__(self, database: Database, identity: str, read: Callable[[Connection], Result]) -> None:
+        self._database, self._identity, self._read = database, identity, read
+        self._query: asyncio.Future[Result | str] | None = None
+
+    async def run(self) -> Result | str:
+        """Return the result, or why there is none, within READ_TIMEOUT_S."""
+        if self._query is None or self._query.done():
+            self._query = asyncio.get_running_loop().run_in_executor(None, self._execute)
+        done, _ = await asyncio.wait([self._query], timeout=READ_TIMEOUT_S)
+        return done.pop().result() if done else f"{self._database.name} did not answer within {READ_TIMEOUT_S} s"
+
+    def _execute(self) -> Result | str:
+        try:
+            self._database.verify(self._identity)
+            with self._database.read() as connection:
+                return self._read(connection)
+        except IngestionError as error:
+            return error.problem
+
+
 class HealthProbe:
-    """Reads health on demand. Concurrent callers share one query, so a hung database blocks only one thread."""
+    """Reads health on demand. Members' consumers have a query of their own, so that none can close the order gate."""
 
     def __init__(self, database: Database, config: DropCopyConfig) -> None:
-        self._database, self._config = database, config
-        self._query: asyncio.Future[Facts | str] | None = None
+        self._config, identity = config, config.source.identity
+        self._facts = _SharedQuery(database, identity, read_facts)
+        self._feed_consumers = _SharedQuery(database, identity, lambda it: read_feed_consumers(it, time.time_ns()))
 
     async def read_health(self) -> IngestionHealth:
         """Return the health within READ_TIMEOUT_S."""
-        if self._query is None or self._query.done():
-            self._query = asyncio.get_running_loop().run_in_executor(None, self._read_facts)
-        done, _ = await asyncio.wait([self._query], timeout=READ_TIMEOUT_S)
-        facts = done.pop().result() if done else f"{self._database.name} did not answer within {READ_TIMEOUT_S} s"
+        facts = await self._facts.run()
         health = report_outage(facts) if isinstance(facts, str) else assess_health(facts, self._config, time.time_ns())
         return add_changed_files(health, INSTALLATION.find_change())
 
-    def _read_facts(self) -> Facts | str:
-        try:
-            self._database.verify(self._config.source.identity)
-            with self._database.read() as connection:
-                return read_facts(connection)
-        except IngestionError as error:
-            return error.problem
+    async def read_feed_consumers(self) -> Sequence[FeedConsumer]:
+        """Return the members' consumers, or none if they cannot be read within READ_TIMEOUT_S."""
+        consumers = await self._feed_consumers.run()
+        return () if isinstance(consumers, str) else consumers
 
 
 @asynccontextmanager
@@ -89,9 +108,9 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
         )
 
     async def metrics(_: web.Request) -> web.Response:
-        return web.Response(
-            body=render_metrics(await probe.read_health()), headers={"Content-Type": CONTENT_TYPE_LATEST}
-        )
+        health = await probe.read_health()
+        consumers = () if health.last_position is None else await probe.read_feed_consumers()
+        return web.Response(body=render_metrics(health, consumers), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
     app = web.Application()
     routes = {"/health/live": live, "/health/ready": ready, "/order-gate": order_gate, "/metrics": metrics}
@@ -131,7 +150,7 @@ def _respond(document: object, healthy: bool) -> web.Response:
     return web.json_response(document, status=200 if healthy else 503)
 
 
-def render_metrics(health: IngestionHealth) -> bytes:
+def render_metrics(health: IngestionHealth, feed: Sequence[FeedConsumer] = ()) -> bytes:
     """Return the Prometheus text format. A series whose value is unknown is left out."""
     registry = CollectorRegistry()
 
@@ -170,4 +189,6 @@ def render_metrics(health: IngestionHealth) -> bytes:
     stops = {it.name: bool(it.stop_code) for it in consumers if it.stop_code or it.name in running}
     add_each("watermark", "The last position processed.", "consumer", {it.name: it.watermark for it in consumers})
     add_each("stopped", "1 if at a hole or another stop.", "consumer", stops)
+    add_each("feed_lag_changes", "Changes not yet processed.", "consumer", {it.name: it.lag for it in feed})
+    add_each("feed_lag_seconds", "Age of the oldest such change.", "consumer", {it.name: it.lag_s for it in feed})
     return generate_latest(registry)

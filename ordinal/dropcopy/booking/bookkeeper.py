@@ -10,6 +10,7 @@ from decimal import Decimal, localcontext
 from msgspec.structs import replace
 
 from exchange.runtime.times import SECOND_NS, UtcNs
+from ordinal.dropcopy.booking.changes import describe_amendment, find_standing
 from ordinal.dropcopy.booking.entry import (
     CONFLICTING_AMENDMENT,
     CONFLICTING_DUPLICATE,
@@ -188,11 +189,13 @@ class Bookkeeper:
             report.fee = _compute_fee(report, report.reported_fee, fee_rate)
             self._orders.add_trade(report, report.order_id, report.quantity)
             if report.multileg != "summary":
+                self._journal.changes.append(("fill", report.id, None))
                 self._pair(report, received_at)
             if amendments:
                 self._attach(amendments)
         elif report.action == "settlement":
             report.status, report.sort_key = "booked", build_sort_key(report)
+            self._journal.changes.append(("settlement", report.id, None))
         else:
             self._attach([report])
         if report.account == self._rules.booking.placeholder_account:
@@ -287,7 +290,7 @@ class Bookkeeper:
             self._journal.edit(known)
             known.transact_time, known.is_time_estimated = timed.transact_time, timed.is_time_estimated
             known.reported_fee = fee
-            if known.status not in ("pending", "discarded"):
+            if known.status not in ("pending", "discarded") and known.action != "settlement":
                 self._derive_state(self._journal.load_fill(known))
 
     def _count_duplicate(self, known: JournalEntry, report: JournalEntry) -> None:
@@ -361,7 +364,10 @@ class Bookkeeper:
                 self._journal.edit(amendment)
                 amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
                 amendment.multileg = fill.multileg
+                entries = [fill, *self._journal.load_dependents(fill)]
+                standing = find_standing(entries)
                 self._derive_state(fill)
+                self._journal.changes += describe_amendment(amendment, standing, find_standing(entries))
                 self._count_amendment(amendment, fill, self._find_quantity(fill) - before, is_next_version)
                 remaining += self._journal.by_ref_exec_id.get(amendment.exec_id, ())
 

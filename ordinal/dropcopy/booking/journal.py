@@ -11,6 +11,7 @@ from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete,
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import DAY_NS, UtcNs
 from gateway.fix.dictionary.tags import Tag
+from ordinal.dropcopy.booking.changes import Change, append_changes, find_standing, get_details
 from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
@@ -104,6 +105,8 @@ class Journal:
         """The amendments, by the ExecID that they amend."""
         self._by_report_id: defaultdict[str, list[JournalEntry]] = defaultdict(list)
         """The fills from a FillsGrp(1362), by the ExecID of their report."""
+        self.changes: list[Change] = []
+        """The new rows of the change feed. `flush` adds the updates."""
         self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
 
     def load_related(self, reports: Sequence[JournalEntry]) -> None:
@@ -191,12 +194,13 @@ class Journal:
         if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
             self._before_edit[entry.id] = copy(entry)
 
-    def flush(self) -> None:
-        """Write the new and changed entries, net positions, orders and contracts. Do not use this object afterwards.
+    def flush(self, now: UtcNs) -> None:
+        """Write the entries, the change feed, net positions, orders and contracts. Do not use this object afterwards.
 
         Raises BookingError if the multiplier of an open position changes, and the config does not say how to convert
         it.
         """
+        append_changes(self._connection, self.changes + self._list_updates(), now)
         changes = list(self._added)
         updates = defaultdict(list)
         for before in self._before_edit.values():
@@ -213,6 +217,15 @@ class Journal:
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
         self.orders.flush()
         self.contracts.flush()
+
+    def _list_updates(self) -> list[Change]:
+        """Return a change for each standing fill that has gained a detail, unless another change already shows it."""
+        edited = (it for it in self._before_edit.values() if get_details(it) != get_details(self._by_id[it.id]))
+        if not (fills := [self.load_fill(self._by_id[it.id]) for it in edited]):
+            return []
+        versions = filter(None, (find_standing([fill, *self.load_dependents(fill)]) for fill in fills))
+        ids = {it.id for it in versions if it.action != "settlement"} - {entry_id for _, entry_id, _ in self.changes}
+        return [("update", entry_id, None) for entry_id in sorted(ids)]
 
     def _release_keys(self, stored: list[JournalEntry], reports: Sequence[JournalEntry]) -> None:
         """Free the unique keys that the reports need, if stored entries hold them under an outdated generation.

@@ -259,7 +259,7 @@ def reconcile(
                 journal = Journal(connection, rules)
                 new_records = comparison.add_page(journal, path, page, now)
                 if is_booking and new_records:
-                    journal.flush()
+                    journal.flush(now)
                     settings.store(connection)
                     _keep_records(connection, new_records, now)
             done += len(page)

@@ -31,6 +31,7 @@ from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, WATERMARK_AHEAD, ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.bulk import copy_table, insert_rows, is_among
+from ordinal.dropcopy.database.change_feed import announce_rebuild
 from ordinal.dropcopy.database.log import read_log, read_open_holes, record_decision
 from ordinal.dropcopy.database.schema import (
     BOOK_TABLES,
@@ -98,7 +99,7 @@ class ScratchBooks:
         if record := live.execute(waiting.limit(1)).first():
             if record.watermark <= state.watermark:
                 records = live.execute(waiting.limit(PAGE_ROWS)).all()
-                self._book_records([it for it in records if it.watermark <= state.watermark])
+                self._book_records([it for it in records if it.watermark <= state.watermark], now)
                 return True
             end = min(end, record.watermark)
         if end <= state.watermark:
@@ -147,7 +148,7 @@ class ScratchBooks:
                         values |= {key: getattr(report, key) for key in ("exec_id", "ref_exec_id", "symbol", "account")}
             scratch.execute(insert(fill_journal).values(values))
 
-    def _book_records(self, rows: list[Row[Any]]) -> None:
+    def _book_records(self, rows: list[Row[Any]], now: UtcNs) -> None:
         stored = [(row.id, row.watermark, row.booked_at, self.restated.get(row.id, row.record)) for row in rows]
         fields: dict[str, str] = {}
         with self._lock.write() as scratch:
@@ -167,7 +168,7 @@ class ScratchBooks:
                     f"the reconciled ExecID {fields['exec_id']} cannot be booked: {reason_of(error)};"
                     f" correct the config, or {RESTATE}"
                 ) from None
-            journal.flush()
+            journal.flush(now)
             insert_rows(scratch, clearing_records, stored)
         self._last_record_id = rows[-1].id
 
@@ -296,6 +297,7 @@ def rebuild(
             _check_progress(live, state, decisions)
             with scratch.read() as new:
                 _swap(live, new, state)
+            announce_rebuild(live, clock())
             settings.store(live, is_forced=True)
             why = (
                 f"rebuilt the books up to log position {state.watermark}:"

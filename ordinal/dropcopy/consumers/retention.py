@@ -9,6 +9,7 @@ from sqlalchemy import Connection, delete, func, select
 from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.reporting import find_file_start
+from ordinal.dropcopy.database.change_feed import find_needed_message
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, orders, source
 from ordinal.dropcopy.database.store import Database
 
@@ -60,6 +61,10 @@ def _find_limit(connection: Connection, config: DropCopyConfig, before: UtcNs) -
     for name, watermark in watermarks.items():
         if watermark < keep:
             keep, reason = watermark, f"the watermark of {name}"
+    if needed := find_needed_message(connection):
+        first_needed, name = needed
+        if first_needed < keep:
+            keep, reason = first_needed, f"the feed consumer {name}"
     recent = select(_POSITION).where(keep > _POSITION, dropcopy_log.c.received_at >= before)
     if position := connection.scalar(recent.order_by(_POSITION).limit(1)):
         keep, reason = position, "the retention period"

@@ -57,7 +57,7 @@ class TradeConsumer:
         except BookingError as error:
             raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
         try:
-            journal.flush()
+            journal.flush(now)
         except BookingError as error:
             # Any row of the page may be the cause, so report the middle one. The loop retries with the rows before it,
             # which amounts to a binary search for the real cause.
@@ -76,7 +76,7 @@ class TradeConsumer:
             bookkeeper.match_clearing_records(order)
         if self._rules.profile.both_halves:
             self._book_placeholders(connection, journal, bookkeeper, now)
-        journal.flush()
+        journal.flush(now)
 
     def _book_placeholders(self, connection: Connection, journal: Journal, bookkeeper: Bookkeeper, now: UtcNs) -> None:
         """Book placeholders for up to a page of lone halves that have timed out."""

@@ -1,14 +1,19 @@
 """Brings the database of an earlier release to the current schema."""
 
+import time
 from collections.abc import Callable
 
 from sqlalchemy import Connection, update
 
-from ordinal.dropcopy.database.schema import schema_version
+from ordinal.dropcopy.database.change_feed import append_books
+from ordinal.dropcopy.database.schema import change_feed, feed_consumers, schema_version
 
 
 def _migrate_0002(connection: Connection) -> str:
     """Add what release 2.1 has."""
+    change_feed.create(connection)
+    feed_consumers.create(connection)
+    append_books(connection, time.time_ns())
     return "0003"
 
 

@@ -323,6 +323,29 @@ clearing_records = Table(
     Column("record", Text, nullable=False),  # JSON: the columns of the CSV file
 )
 
+# What each booking has changed, in order; see booking.changes. Only a rebuild deletes rows, so that a new consumer can
+# always read the whole books.
+change_feed = Table(
+    "change_feed",
+    metadata,
+    Column("position", _ROW_ID, primary_key=True, autoincrement=False),
+    Column("booked_at", BigInteger, nullable=False),
+    Column("change", Text, nullable=False),
+    Column("entry_id", BigInteger),  # the version of the fill that stands afterwards, or that a bust has removed
+    Column("bust_id", BigInteger),
+)
+
+# How far members' consumers have read the change feed. They write these rows themselves, so health never reads them.
+feed_consumers = Table(
+    "feed_consumers",
+    metadata,
+    Column("name", Text, primary_key=True),
+    Column("watermark", BigInteger, nullable=False),
+    # SQLite would store a value of any type.
+    CheckConstraint("name = CAST(name AS TEXT) AND name <> ''", name="name_is_text"),
+    CheckConstraint("watermark = CAST(watermark AS BIGINT) AND watermark >= 0", name="watermark_is_a_position"),
+)
+
 # At most one row; see booking.settings.BookingSettings.
 booking_settings = Table(
     "booking_settings",
