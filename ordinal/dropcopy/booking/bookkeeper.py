@@ -58,6 +58,8 @@ class Bookkeeper:
                     self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
                 self._orders.add_status(report, report.quantity)
                 return True
+            if report.member and report.account:
+                report.account = self._journal.accounts.find(report.member, report.account)
             identity = self._rules.identify(report)
             if known := self._journal.by_identity.get(identity):
                 self._merge_duplicate(known, report, received_at)
@@ -204,7 +206,10 @@ class Bookkeeper:
     def _find_account(self, fill: JournalEntry) -> str:
         """Return the account for a fill that names none: the account of its order's earlier reports, or the default."""
         order = self._orders.find(fill, fill.order_id)
-        return order.account if order and order.account else self._rules.booking.default_account
+        label = order.account if order else ""
+        if fill.member:
+            return self._journal.accounts.find(fill.member, label)
+        return label or self._rules.booking.default_account
 
     def _is_new_fill(self, report: JournalEntry) -> bool:
         """Return whether the LastQty of a status report is a new fill, and not a repeat of a booked one.

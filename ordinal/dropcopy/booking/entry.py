@@ -131,6 +131,8 @@ class JournalEntry(Struct, eq=False, gc=False):
     # The remaining fields are not stored.
     identity: Identity | None = None
     """The result of `BookingRules.identify`, once it is known."""
+    member: str = ""
+    """The member whose trade it is, if reported. Booking then turns `account` into an account of that member."""
     contract: dict[bytes, str] | None = None
     """The values of `profile.contract_tags` by tag; None for a clearing record or a bust."""
     order_lifetime_ns: int | None = DAY_NS

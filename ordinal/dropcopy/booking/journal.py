@@ -11,6 +11,7 @@ from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete,
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import DAY_NS, UtcNs
 from gateway.fix.dictionary.tags import Tag
+from ordinal.dropcopy.booking.accounts import Accounts
 from ordinal.dropcopy.booking.changes import Change, append_changes, find_standing, get_details
 from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.booking.orders import Orders
@@ -108,6 +109,7 @@ class Journal:
         self.changes: list[Change] = []
         """The new rows of the change feed. `flush` adds the updates."""
         self.orders, self.contracts = Orders(connection, rules), Contracts(connection)
+        self.accounts = Accounts(connection, rules.booking.default_account)
 
     def load_related(self, reports: Sequence[JournalEntry]) -> None:
         """Load the stored entries and the orders that booking these reports may need.
@@ -126,6 +128,7 @@ class Journal:
         )
 
     def _load_entries(self, reports: Sequence[JournalEntry]) -> None:
+        self.accounts.load((report.member, report.account) for report in reports if report.member)
         self.contracts.load({report.symbol for report in reports})
         oldest = self._rules.find_generation(min(report.transact_time for report in reports))
         stored = self._load_among(_COLUMNS.exec_id, {report.exec_id for report in reports}, oldest)
@@ -217,6 +220,7 @@ class Journal:
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
         self.orders.flush()
         self.contracts.flush()
+        self.accounts.flush()
 
     def _list_updates(self) -> list[Change]:
         """Return a change for each standing fill that has gained a detail, unless another change already shows it."""

@@ -97,6 +97,7 @@ class MessageReader:
         self._symbol_tag, *self._symbol_suffix_tags = (b"%d" % tag for tag in config.profile.symbol_tag)
         self._symbol_name = f"Symbol({self._symbol_tag.decode()})"
         self._contract_tags = frozenset(b"%d" % tag for tag in config.profile.contract_tags)
+        self._names_members = config.profile.name == "ordinal" or config.profile.feed_heartbeats
         self._trade_id_tag = b"%d" % config.profile.trade_id_tag if config.profile.pairing == "trade_id" else None
 
     def read(self, msg_type: str | None, raw: bytes) -> list[JournalEntry]:
@@ -360,6 +361,9 @@ class MessageReader:
             symbol=self._read_symbol(fields),
             multileg=multileg,
         )
+        if self._names_members:  # the ApplID, such as sym-1/ACME, has another tag in each dialect
+            stream = fields.get(Tag.HOP_COMP_ID) or fields.get(Tag.APPL_ID) or fields.get(Tag.ON_BEHALF_OF_SUB_ID, "")
+            entry.member = stream.partition("/")[2]
         _read_order(entry, side)
         self._read_time(entry, fields)
         if action != "bust":

@@ -19,6 +19,7 @@ from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms
 from ordinal.dropcopy.database.log import read_log, read_watermark
+from ordinal.dropcopy.database.members import MIXED_BOOKS
 from ordinal.dropcopy.database.schema import (
     booking_settings,
     clearing_records,
@@ -119,6 +120,8 @@ class BookingSettings:
             remedy = f"keep the booked fills with `{format_accept_loss('--config-change')}`; the log is pruned"
         else:
             remedy = f"run `{format_command('dropcopy rebuild')}` to book the log again"
+        if MIXED_BOOKS in old:
+            return f"{old[MIXED_BOOKS]}, which releases before 2.1 did not keep apart; {remedy}"
         for key in changed:
             if key == "booking.placeholder_account":
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))

@@ -33,6 +33,7 @@ from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.bulk import copy_table, insert_rows, is_among
 from ordinal.dropcopy.database.change_feed import announce_rebuild
 from ordinal.dropcopy.database.log import read_log, read_open_holes, record_decision
+from ordinal.dropcopy.database.members import read_members
 from ordinal.dropcopy.database.schema import (
     BOOK_TABLES,
     clearing_records,
@@ -41,6 +42,7 @@ from ordinal.dropcopy.database.schema import (
     empty_table,
     epochs,
     fill_journal,
+    member_accounts,
     resolutions,
     source,
 )
@@ -75,6 +77,7 @@ class ScratchBooks:
         with lock.write() as scratch:
             scratch.execute(update(consumer_watermarks).values(watermark=self.first_position - 1))
             self._copy_decisions(live, scratch)
+            _copy_members(live, scratch)
 
     def read_state(self) -> Row[Any]:
         """Return the scratch database's row of `consumer_watermarks`."""
@@ -171,6 +174,14 @@ class ScratchBooks:
             journal.flush(now)
             insert_rows(scratch, clearing_records, stored)
         self._last_record_id = rows[-1].id
+
+
+def _copy_members(live: Connection, scratch: Connection) -> None:
+    """Let the accounts keep their names, except that an account with the name of another member is named again."""
+    scratch.execute(update(source).values(feed_state=live.scalar(select(source.c.feed_state))))
+    members, rows = read_members(live), live.execute(select(member_accounts))
+    kept = [(account, member) for account, member in rows if account == member or account not in members]
+    insert_rows(scratch, member_accounts, kept)
 
 
 def sweep_all(consumer: TradeConsumer, connection: Connection, now: UtcNs) -> None:

@@ -6,11 +6,13 @@ from collections.abc import Callable
 from sqlalchemy import Connection, update
 
 from ordinal.dropcopy.database.change_feed import append_books
+from ordinal.dropcopy.database.members import add_member_accounts
 from ordinal.dropcopy.database.schema import change_feed, feed_consumers, schema_version
 
 
 def _migrate_0002(connection: Connection) -> str:
     """Add what release 2.1 has."""
+    add_member_accounts(connection)
     change_feed.create(connection)
     feed_consumers.create(connection)
     append_books(connection, time.time_ns())

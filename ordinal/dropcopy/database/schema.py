@@ -292,6 +292,11 @@ contracts = Table(
     "contracts", metadata, Column("symbol", Text, primary_key=True), Column("fields", Text, nullable=False)
 )
 
+# The member that owns each account of the books; see booking.accounts. Only an Ordinal feed names members.
+member_accounts = Table(
+    "member_accounts", metadata, Column("account", Text, primary_key=True), Column("member", Text, nullable=False)
+)
+
 
 def _position_table(name: str, keeps_history: bool) -> Table:
     return Table(
@@ -355,7 +360,7 @@ booking_settings = Table(
     Column("revision", BigInteger, nullable=False),  # how often an operator has replaced the settings
 )
 
-BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, net_positions, position_checkpoints)
+BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, member_accounts, net_positions, position_checkpoints)
 """The tables that booking writes."""
 
 
