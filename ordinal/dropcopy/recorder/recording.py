@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from exchange.runtime.times import SECOND_NS, UtcNs
-from gateway.fix.codec.fields import Fields, parse_timestamp
+from gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -63,7 +63,7 @@ _EARLY_LOGOUT_NS = 10 * SECOND_NS
 """How long before a scheduled reset a Logout still counts as that reset's Logout. This allows for clock skew."""
 _MAX_REJECTION_BYTES = 500
 _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECASE)
-"""Finds the expected MsgSeqNum in the Text(58) of a Logout, which is the only place where most FIX engines give it."""
+"""Finds the expected MsgSeqNum in the Text(58) of a Logout, where QuickFIX and most other engines give it."""
 _WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
 
 
@@ -78,6 +78,8 @@ class _Connection:
     """Whether the recorder, and not the venue, has started the logout."""
     must_reconnect: bool = False
     """Whether the sequence numbers have turned out to be wrong. Further messages are stored, but not interpreted."""
+    is_next_out_adopted: bool = False
+    """Whether the venue has refused the Logon, and named the MsgSeqNum with which the next one is sent."""
 
     is_reset_due: bool = False
     """Whether the session was down during a scheduled reset. The next read then starts a new epoch."""
@@ -164,7 +166,8 @@ class Recording:
             self._on_announced_reset("the session was down at the venue's reset", now)
         elif events and not state.epoch:
             self._start_epoch("first connection", None, now)
-        state.next_out = max(state.next_out, numbers.next_out) if connection.must_reconnect else numbers.next_out
+        if not connection.is_next_out_adopted:
+            state.next_out = max(state.next_out, numbers.next_out) if connection.must_reconnect else numbers.next_out
         rejects = {id(event.fields): event.text for event in events if type(event) is MessageRejected}
         for event in events:
             if type(event) is MessageReceived:
@@ -269,7 +272,7 @@ class Recording:
         if not connection.has_logged_on and msg_type != LOGON:
             # Do not witness a message that refuses a Logon, because the venue may reuse its MsgSeqNum for a report.
             if is_rejected or msg_type == LOGOUT:
-                self._on_logon_refused(number, fields.get(Tag.TEXT, b""), now)
+                self._on_logon_refused(number, fields, now)
             return
         if not is_harmless and not in_sequence:
             state.logged_out_for = None  # the Logout before this message was not the end of the feed
@@ -368,24 +371,34 @@ class Recording:
                 # not too low. This request is then the only sign of the reset.
                 self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
 
-    def _on_logon_refused(self, number: int, text: bytes, now: UtcNs) -> None:
-        state, connection, shown = self._state, self._connection, self._show(text)
+    def _on_logon_refused(self, number: int, fields: Fields, now: UtcNs) -> None:
+        state, connection, text = self._state, self._connection, fields.get(Tag.TEXT, b"")
         if self._is_trading_paused(now) and len(self._refusals) < _MAX_WITNESSED:
             self._refusals.add(number)
-        expected = None if self._profile.resets_at_logon else _EXPECTED_SEQ_NUM.search(text)
-        if expected and int(expected[1]) >= state.next_out:
+        # CME has NextExpectedMsgSeqNum(789) in every Logout. If it is the number after that of our Logon, the venue may
+        # just have counted a Logon that it refuses for another cause.
+        expected = parse_seq_num(fields, Tag.NEXT_EXPECTED_MSG_SEQ_NUM)
+        is_behind = expected > state.next_out
+        if not is_behind and (found := _EXPECTED_SEQ_NUM.search(text)):
+            expected = int(found[1])
+            is_behind = expected >= state.next_out
+        if is_behind and not self._profile.resets_at_logon:
             # Continue with the number that the venue expects. A reset with ResetSeqNumFlag would also get us logged on,
             # but would discard the messages that the venue must resend.
-            connection.end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
-            state.next_out, connection.must_reconnect = int(expected[1]), True
+            connection.end_reason = f"the venue expects MsgSeqNum {expected}, which is ahead of this database"
+            state.next_out, connection.is_next_out_adopted, connection.must_reconnect = expected, True, True
             if state.next_in > 1:
                 detail = f"{connection.end_reason}: it was restored, or another client has used the session"
                 self._add_hole(Hole(state.last_position, HoleKind.DATABASE_BEHIND, state.epoch, now, detail))
         else:
             connection.end_reason = (
-                f"the venue rejected the Logon: {shown}; check the password and other keys in [source]"
+                f"the venue rejected the Logon: {self._show(text)}; check the password and other keys in [source]"
             )
             self.is_logon_rejected = True
+            # Refused Logons have used up numbers that the venue did not count, and CME accepts only 1 after a reset.
+            # Once the epoch has messages, a lower number could hide a reset, so that is left to the operator.
+            if 0 < expected < state.next_out and state.next_in == 1 and not self._witnessed:
+                state.next_out, connection.is_next_out_adopted = expected, True
 
     # Gaps.
 

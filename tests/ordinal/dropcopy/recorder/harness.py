@@ -41,7 +41,7 @@ class Harness:
 
     def frame(self, msg_type: str, body: str = "", number: int | None = None) -> bytes:
         header = f"49=ORDINAL|56=ACME-DC|34={number or self.state.next_in}|52={timestamp_text(self.now).decode()}"
-        return framed(f"35={msg_type}|{header}|{body}", self._config.source.fix_version)
+        return framed(f"35={msg_type}|{header}|{body}", self._config.source.fix_version.replace(".5.0SP2", "T.1.1"))
 
     def send(self, msg_type: str, body: str = "", number: int | None = None) -> None:
         self.receive(self.frame(msg_type, body, number))

@@ -105,11 +105,35 @@ def test_outage_over_the_scheduled_reset_is_one_hole(flag: str) -> None:
 
 
 @pytest.mark.parametrize(("is_fresh", "holes"), [(True, []), (False, [(2, "database_behind", None, None)])])
-def test_recorder_adopts_the_number_that_the_venue_expects(is_fresh: bool, holes: list) -> None:
-    venue = Harness() if is_fresh else Harness().log_on()
+@pytest.mark.parametrize("version", ["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"])
+@pytest.mark.parametrize("body", ["58=MsgSeqNum too low, expecting 70 but received 1|", "58=Logout forced|789=70|"])
+def test_recorder_adopts_the_number_that_the_venue_expects(
+    is_fresh: bool, holes: list, version: str, body: str
+) -> None:
+    venue = Harness(version=version)
+    if not is_fresh:
+        venue.log_on(body="1137=9|" if version == "FIX.5.0SP2" else "")
     venue.connect()
-    venue.send("5", "58=MsgSeqNum too low, expecting 70 but received 1|", 90)
+    venue.send("5", body, 90)
+    venue.receive(b"")
     assert (venue.holes, venue.state.next_out) == (holes, 70)
+
+
+@pytest.mark.parametrize("expected", ["1", "2", "3", "0", "x"])
+def test_tag_789_of_a_wrong_password_opens_no_hole(expected: str) -> None:
+    venue = Harness().log_on()
+    venue.connect()  # with MsgSeqNum 2
+    venue.send("5", f"58=Invalid password|789={expected}|")
+    assert (venue.holes, venue.state.next_out) == ([], 3)
+
+
+def test_refused_first_logons_use_up_no_number_that_the_venue_expects() -> None:
+    venue = Harness()
+    for _ in range(3):
+        venue.connect()
+        venue.send("5", "58=Invalid password|789=1|", 1)
+        venue.receive(b"")
+    assert (venue.holes, venue.state.next_out) == ([], 1)
 
 
 def test_rejected_report_is_recorded_and_marked() -> None:
