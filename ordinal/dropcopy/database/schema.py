@@ -366,7 +366,7 @@ BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, member_account
 
 def create_tables(connection: Connection) -> None:
     """Create the tables, indexes and triggers in an empty database."""
-    metadata.create_all(connection)
+    metadata.create_all(connection, checkfirst=False)  # a table that exists is a member's (foreign_objects.py)
     connection.execute(insert(schema_version).values(version_num=VERSION))
     is_sqlite = connection.dialect.name == "sqlite"
     if not is_sqlite:
@@ -374,9 +374,19 @@ def create_tables(connection: Connection) -> None:
             "CREATE FUNCTION forbid() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE integrity_constraint_violation"
             " USING MESSAGE = TG_OP || ' is forbidden on ' || TG_TABLE_NAME; END $$"
         )
-    for name, table in metadata.tables.items():
-        for verb in table.info.get("forbid", ()):
-            _create_trigger(connection, name, verb)
+    for table in metadata.tables.values():
+        _create_triggers(connection, table)
+
+
+def create_table(connection: Connection, table: Table) -> None:
+    """Add one table, with its indexes and triggers."""
+    table.create(connection)
+    _create_triggers(connection, table)
+
+
+def _create_triggers(connection: Connection, table: Table) -> None:
+    for verb in table.info.get("forbid", ()):
+        _create_trigger(connection, table.name, verb)
 
 
 def empty_table(connection: Connection, table: Table) -> None:

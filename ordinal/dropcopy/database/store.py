@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from sqlalchemy import (
-    URL,
     Connection,
     Engine,
     StaticPool,
@@ -26,28 +25,17 @@ from sqlalchemy import (
 from sqlalchemy.exc import ArgumentError
 
 from exchange.runtime.files import make_directory, path_exists
-from exchange.runtime.remedies import format_command, format_install_remedy
+from exchange.runtime.remedies import format_command
+from ordinal.dropcopy.database.foreign_objects import claim_tables_of_0002, refuse_conflicts, remove_stray_triggers
 from ordinal.dropcopy.database.migration import migrate
+from ordinal.dropcopy.database.postgresql import build_postgresql_engine, check_encoding, is_schema_from_environment
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
-# TCP keepalives let the client and the server detect a dead peer within about 20 seconds. The server then releases a
-# dead client's role locks.
-_CLIENT_DEFAULTS = {
-    "connect_timeout": "5",
-    "keepalives_idle": "5",
-    "keepalives_interval": "5",
-    "tcp_user_timeout": "20000",
-}
-_SERVER_OPTIONS = (
-    "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=5 -c tcp_user_timeout=20000"
-    f" -c synchronous_commit=on -c lock_timeout={LOCK_TIMEOUT_S}s"
-    # Force the use of indexes. The planner's statistics lag behind a fast-growing table, so it would otherwise scan or
-    # sort the table for each page.
-    " -c enable_seqscan=off -c enable_bitmapscan=off -c enable_sort=off -c jit=off -c max_parallel_workers_per_gather=0"
-)
+_OLDEST_SQLITE = (3, 35)  # for RETURNING
+_UNUSABLE_STATES = ("42501", "3F000", "22P05")  # no privilege, no such schema, or a character that the encoding lacks
 
 _INCREMENT_TOKEN = text(
     "INSERT INTO roles (name, token) VALUES (:name, :step)"
@@ -62,13 +50,14 @@ def build_engine(text: str) -> Engine:
     except ArgumentError, ValueError:
         raise InvalidInputError(f"not a URL; {_ALLOWED}", key="database") from None
     if url.drivername == "sqlite" and url.database and url.database != ":memory:" and not url.host:
+        _check_sqlite_version()
         # Lock files are named after the real path, so that a symbolic link cannot bypass them.
         url = url.set(database=str(Path(url.database).resolve()))
         engine = create_engine(url, connect_args={"timeout": LOCK_TIMEOUT_S, "isolation_level": None})
         event.listen(engine, "connect", _configure_sqlite)
         return engine
     if url.drivername in ("postgres", "postgresql", "postgresql+psycopg"):
-        return _build_postgresql_engine(url)
+        return build_postgresql_engine(url, LOCK_TIMEOUT_S)
     raise InvalidInputError(f"{url.set(query={})} is not allowed; {_ALLOWED}", key="database")
 
 
@@ -77,15 +66,13 @@ def _configure_sqlite(connection: sqlite3.Connection, _: object) -> None:
     connection.execute("PRAGMA fullfsync = ON")  # on macOS, a commit would otherwise stay in the drive's cache
 
 
-def _build_postgresql_engine(url: URL) -> Engine:
-    query = {**_CLIENT_DEFAULTS, **url.query, "options": f"{_SERVER_OPTIONS} {url.query.get('options', '')}"}
-    try:
-        return create_engine(
-            url.set(drivername="postgresql+psycopg", query=query), pool_pre_ping=True, isolation_level="READ COMMITTED"
+def _check_sqlite_version() -> None:
+    if sqlite3.sqlite_version_info < _OLDEST_SQLITE:
+        raise InvalidInputError(
+            f"this Python has SQLite {sqlite3.sqlite_version}; allowed: {'.'.join(map(str, _OLDEST_SQLITE))} or later;"
+            " use PostgreSQL, or a Python with a newer SQLite, such as that of uv or conda-forge",
+            key="database",
         )
-    except ImportError:
-        remedy = format_install_remedy("psycopg[binary]")
-        raise InvalidInputError(f"PostgreSQL needs psycopg; {remedy}", key="database") from None
 
 
 class Database:
@@ -110,17 +97,53 @@ class Database:
                 fcntl.flock(self._open_lock_file(stack, "creation"), fcntl.LOCK_EX)
                 with suppress(OSError):  # it exists already, or SQLite reports the problem
                     self.file.touch(0o600, exist_ok=False)  # SQLite gives its other files the same mode
+            with self._change_schema() as connection:  # this is committed even if the next step is refused
+                if _read_version(connection) in (None, "0002"):
+                    remove_stray_triggers(connection)
+            with self._change_schema() as connection:
+                self._create_or_migrate(connection, identity)
+            if self.file:  # only now, because the mode is permanent, and a refused file may be a member's
                 with self.engine.connect() as connection:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
-            with self.write() as connection:
-                if not self.file:
-                    connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
-                if version := _read_version(connection):
-                    migrate(connection, version)
-                else:
-                    create_tables(connection)
-                    connection.execute(insert(source).values(identity=identity))
         self.verify(identity)
+
+    @contextmanager
+    def _change_schema(self) -> Iterator[Connection]:
+        with self.write() as connection:
+            if not self.file:
+                connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
+            yield connection
+
+    def _create_or_migrate(self, connection: Connection, identity: str) -> None:
+        version = _read_version(connection)
+        if version == VERSION:
+            return
+        with refuse_conflicts(connection, self.name, is_new=not version):
+            if version == "0002":
+                claim_tables_of_0002(connection, self.name)
+            if version:
+                migrate(connection, version)
+                return
+            if not self.file:
+                check_encoding(connection)
+                self._check_not_left_behind(connection, identity)
+            create_tables(connection)
+            connection.execute(insert(source).values(identity=identity))
+
+    def _check_not_left_behind(self, connection: Connection, identity: str) -> None:
+        """Refuse to start empty books if only PGOPTIONS leads away from the present ones. Release 2.0 ignored it."""
+        if not is_schema_from_environment(self.engine.url):
+            return
+        with connection.begin_nested() as savepoint:
+            connection.exec_driver_sql("SET LOCAL search_path TO DEFAULT")
+            with suppress(exc.ProgrammingError):  # tables that this user may not read are not its books
+                if _read_version(connection) and connection.scalar(select(source.c.identity)) == identity:
+                    raise InvalidInputError(
+                        f"{self.name} has the books of {identity} on its default search_path, but PGOPTIONS selects"
+                        " another; remove search_path from PGOPTIONS, or name the schema in the URL",
+                        key="database",
+                    )
+            savepoint.rollback()
 
     def verify(self, identity: str) -> None:
         """Raise InvalidInputError unless the database has the current schema and belongs to this source."""
@@ -220,7 +243,7 @@ class Database:
             if (
                 isinstance(cause, driver.OperationalError | driver.InterfaceError | driver.InternalError)
                 or type(cause) is sqlite3.DatabaseError  # a damaged file
-                or getattr(cause, "sqlstate", None) in ("42501", "3F000")  # no privilege, or no such schema
+                or getattr(cause, "sqlstate", None) in _UNUSABLE_STATES
             ):
                 raise self._unavailable(reason_of(cause)) from error
             raise
@@ -261,7 +284,9 @@ def _advisory_key(role: str) -> tuple[object, object]:
 def _read_version(connection: Connection) -> str | None:
     if not inspect(connection).has_table(schema_version.name):
         return None
-    return connection.scalar(select(schema_version))
+    # A member's table of that name has other columns.
+    row = connection.exec_driver_sql(f"SELECT * FROM {schema_version.name} LIMIT 1").mappings().first()
+    return row.get("version_num") if row else None
 
 
 class ScratchDatabase(Database):

@@ -1,9 +1,12 @@
 """The ingester answers a message only after a commit, and a commit waits for the disk."""
 
-import pytest
-from sqlalchemy import event
+from contextlib import closing
 
-from ordinal.dropcopy.database.store import Database, build_engine
+import psycopg
+import pytest
+
+from ordinal.dropcopy.database.store import Database
+from tests.kit.postgres import PostgresServer
 from tests.ordinal.dropcopy.recorder.running import read_fill_ids, recording, until
 from tests.ordinal.dropcopy.scripted_venue import ScriptedVenue
 
@@ -16,14 +19,13 @@ def test_commit_waits_for_the_disk(database: Database) -> None:
             assert {query: connection.exec_driver_sql(query).scalar() for query in expected} == expected
 
 
-def test_postgresql_is_asked_for_synchronous_commits_whatever_its_default() -> None:
-    def refuse(_dialect: object, _record: object, _arguments: object, parameters: dict[str, str]) -> None:
-        raise ConnectionRefusedError(parameters["options"])
-
-    engine = build_engine("postgresql://ana@localhost/books")
-    event.listen(engine, "do_connect", refuse)
-    with pytest.raises(ConnectionRefusedError, match="-c synchronous_commit=on "):
-        engine.connect()
+@pytest.mark.long
+def test_postgresql_is_asked_for_synchronous_commits_whatever_its_default(postgres: PostgresServer) -> None:
+    postgres.start()
+    with psycopg.connect(postgres.url) as connection:
+        connection.execute("CREATE ROLE hasty LOGIN; ALTER ROLE hasty SET synchronous_commit = off")
+    with closing(Database(postgres.url.replace("//postgres@", "//hasty@"))) as database, database.read() as connection:
+        assert connection.exec_driver_sql("SHOW synchronous_commit").scalar() == "on"
 
 
 async def test_fill_is_committed_before_a_heartbeat_acknowledges_it(database: Database) -> None:
