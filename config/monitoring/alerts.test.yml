@@ -725,6 +725,25 @@ tests:
               summary: "The order gate of the ingester at crashing is closed: its books may lack fills."
               runbook: docs/venue/monitoring.md#ordinalingestergateclosed
 
+  - name: a quiet feed alerts only once the venue has opened
+    interval: 1m
+    input_series:
+      - series: 'ordinal_dropcopy_ready{job="dropcopy",instance="i"}'
+        values: '0x6'
+      - series: 'ordinal_dropcopy_off_hours{job="dropcopy",instance="i"}'
+        values: '1x3 0x2'
+      - series: 'ordinal_dropcopy_problem{job="dropcopy",instance="i",check="source",code="DISCONNECTED"}'
+        values: '1x6'
+      - series: 'ordinal_dropcopy_problem{job="dropcopy",instance="i",check="trades",code="STALE"}'
+        values: '1x6'
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname=~"OrdinalIngester.*"}', eval_time: 3m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertname=~"OrdinalIngester.*", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="OrdinalIngesterGateClosed"}', value: 1}
+          - {labels: '{alertname="OrdinalIngesterFault"}', value: 1}
+
   - name: a fault names its cause, and not its consequence
     interval: 1m
     input_series:

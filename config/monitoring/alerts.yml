@@ -309,7 +309,7 @@ groups:
 
       # With last_over_time, an ingester that keeps crashing does not restart the wait.
       - alert: OrdinalIngesterGateClosed
-        expr: last_over_time(ordinal_dropcopy_ready[1m]) == 0
+        expr: last_over_time(ordinal_dropcopy_ready[1m]) == 0 unless last_over_time(ordinal_dropcopy_off_hours[1m]) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -318,7 +318,9 @@ groups:
 
       # Every fault of the source also makes the consumers STALE, which would only repeat it.
       - alert: OrdinalIngesterFault
-        expr: ordinal_dropcopy_problem{check="source"} or ordinal_dropcopy_problem{code!="STALE"}
+        expr: |
+          (ordinal_dropcopy_problem{check="source"} unless on (job, instance) ordinal_dropcopy_off_hours == 1)
+          or ordinal_dropcopy_problem{check!="source", code!="STALE"}
         for: 1m
         labels: {severity: warning}
         annotations:

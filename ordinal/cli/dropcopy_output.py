@@ -49,6 +49,8 @@ def print_health(health: IngestionHealth, feed_consumers: Sequence[Mapping[str, 
     """Print the output of `status`."""
     end, window = health.last_position or 0, health.resend_window
     print(f"health: {health.status}; the order gate is {'open' if health.is_ready else 'closed'}")
+    if health.off_hours:
+        print("  the venue is outside its hours, so this raises no alert")
     for problem in health.problems:
         print(f"  {printable(problem)}")
     print(f"last log position: {end}")

@@ -406,12 +406,37 @@ class Reporting(StrictTable):
     directory: OutputDirectory
 
 
+class VenueHours(StrictTable):
+    """`monitoring.venue_hours`: when the venue trades. If `open` is not before `close`, it is on the previous day."""
+
+    days: tuple[Weekday, ...] = Field(default=_WEEKDAYS[:5], min_length=1)
+    open: LocalTime
+    close: LocalTime
+    time_zone: ZoneInfo
+    holidays: frozenset[dt.date] = frozenset()
+
+    def find_closed_since(self, now: UtcNs) -> UtcNs | None:
+        """Return the time of the last close, or None while the venue is open."""
+        day = datetime.fromtimestamp(now // SECOND_NS, self.time_zone).date() + timedelta(1)
+        while True:
+            if _WEEKDAYS[day.weekday()] in self.days and day not in self.holidays:
+                opens, closes = (datetime.combine(day, time, self.time_zone) for time in (self.open, self.close))
+                if self.close == dt.time():  # the midnight that ends the day
+                    closes += timedelta(1)
+                elif self.open >= self.close:
+                    opens -= timedelta(1)
+                if to_nanoseconds(opens) <= now:
+                    return to_nanoseconds(closes) if to_nanoseconds(closes) <= now else None
+            day -= timedelta(1)
+
+
 class Monitoring(StrictTable):
     """`[monitoring]`: the health endpoints, and the age at which the books are stale."""
 
     http: HostPort = Address("127.0.0.1", 9180)
     http_hosts: tuple[Annotated[str, Field(pattern=r"^[a-z0-9_-]+(\.[a-z0-9_-]+)*$")], ...] = ()
     staleness_limit_s: Seconds = 30
+    venue_hours: VenueHours | None = None
 
 
 class DropCopyConfig(StrictTable):

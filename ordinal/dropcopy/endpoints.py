@@ -165,6 +165,7 @@ def render_metrics(health: IngestionHealth, feed: Sequence[FeedConsumer] = ()) -
 
     checks = health.checks
     add("ready", "1 if the order gate is open.", health.is_ready)
+    add("off_hours", "1 if only a quiet feed outside the venue's hours closes the order gate.", health.off_hours)
     add("database_up", "1 if the database can be read.", health.last_position is not None)
     add("log_lines_dropped", "Lines that this process could not write to stderr.", count_dropped_lines())
     if health.last_position is not None:

@@ -27,6 +27,9 @@ MAX_HOLES = 100
 PROCESS_TIMEOUT_S = 10
 """The seconds of silence after which the recorder or a consumer counts as down. Each updates its row every second."""
 
+_EARLY_CLOSE_NS = 300 * SECOND_NS
+"""How long before the close a session may have had its last message, and still count as ended by the close."""
+
 
 @dataclass(frozen=True)
 class SourceFacts:
@@ -133,6 +136,8 @@ class IngestionHealth:
     holes: tuple[OpenHole, ...] = ()
     resend_window: ResendWindow | None = None
     order_mismatches: tuple[str, ...] = ()
+    off_hours: bool = False
+    """Whether the order gate is closed only because the feed is quiet outside the venue's hours. Nobody need act."""
 
     @property
     def is_ready(self) -> bool:
@@ -168,7 +173,21 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Ingestion
         holes=facts.holes,
         resend_window=_find_resend_window(config.profile, facts.source.in_sync_at or now, now),
         order_mismatches=facts.order_mismatches,
+        off_hours=_is_off_hours(checks, facts, config, now),
     )
+
+
+def _is_off_hours(checks: tuple[ComponentCheck, ...], facts: Facts, config: DropCopyConfig, now: UtcNs) -> bool:
+    codes = {check.code for check in checks if check.code and check.name != "reporting"}
+    if not codes or codes - {"STALE", "DISCONNECTED"} or facts.holes or facts.source.recovering:
+        return False
+    hours, reset, until = config.monitoring.venue_hours, config.profile.reset, config.profile.no_trading_until
+    closes = [hours.find_closed_since(now)] if hours else []
+    if reset and until and reset.previous_reset(now) > until.previous_reset(now):
+        closes.append(reset.previous_reset(now))
+    # A session that was lost during trading may have missed fills, and its resend window keeps running.
+    in_sync_at = facts.source.in_sync_at or now
+    return any(close is not None and in_sync_at >= close - _EARLY_CLOSE_NS for close in closes)
 
 
 def add_changed_files(health: IngestionHealth, change: str) -> IngestionHealth:

@@ -19,10 +19,14 @@ pytestmark = pytest.mark.long
 DEMO_FILES = (
     "demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/split_payment.wat", "functions/tiered_fee.wat",
 )  # fmt: skip
+SHARED_FILES = (
+    "dropcopy.toml", "other-venue.toml", "sign_logon.py", "systemd/*", "monitoring/alerts.yml",
+    "monitoring/prometheus.yml", "monitoring/*targets.yml", "monitoring/grafana/**/*.*",
+)  # fmt: skip
 NEW_MODULES = [f"{package}/added/{name}.py" for package in PACKAGES for name in ("__init__", "nested/__init__")]
 STRAY_FILES = (
     "config/my.credentials.toml", "config/functions/my.wasm", "config/systemd/my.env", "exchange/tls.key",
-    "ordinal/game/static/.env",
+    "ordinal/game/static/.env", "config/monitoring/ordinal-token",
 )  # fmt: skip
 WRITE_DEMO = """
 from ordinal.cli import init_command
@@ -65,11 +69,12 @@ def archive(sources: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def expected(sources: Path) -> dict[str, bytes]:
-    """Return every file of the three packages, of the demo and for systemd, by its name in the wheel."""
+    """Return every file of the three packages, of the demo and for a server, by its name in the wheel."""
     names = [name for name in run(sources, "git", "ls-files", *PACKAGES).splitlines() if (sources / name).is_file()]
     files = {name: sources / name for name in names}
     files |= {f"ordinal/demo/{name}": sources / "config" / name for name in DEMO_FILES}
-    files |= {f"data/share/ordinal/systemd/{path.name}": path for path in (sources / "config/systemd").iterdir()}
+    shared = [path for pattern in SHARED_FILES for path in (sources / "config").glob(pattern)]
+    files |= {f"data/share/ordinal/{path.relative_to(sources / 'config')}": path for path in shared}
     return {name: path.read_bytes() for name, path in files.items()}
 
 
