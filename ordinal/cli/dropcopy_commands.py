@@ -7,7 +7,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, redirect_stdout, suppress
 from dataclasses import asdict
 from datetime import datetime
@@ -26,6 +26,7 @@ from exchange.runtime.times import DAY_NS, SECOND_NS, UtcNs
 from ordinal.cli.dropcopy_output import (
     LogFormatter,
     format_time,
+    print_csv,
     print_health,
     print_log_check,
     print_rebuild,
@@ -48,6 +49,12 @@ _URL_PASSWORD = re.compile(r"://[^/]*:.*@|password=", re.DOTALL)
 _DB_VARIABLE = "ORDINAL_DROPCOPY_DB"
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
+_FILL_CSV_COLUMNS = (
+    *("trade_date", "transact_time", "exec_id", "account", "symbol", "side", "quantity", "price", "liquidity"),
+    *("order_id", "cl_ord_id", "trade_id", "client", "trader", "corrected_by", "corrected_at"),
+)
+_LATEST_FILLS = 100
+_DAY = typer.Option(formats=["%Y-%m-%d"], metavar="YYYY-MM-DD", help="A trade date, which ends at booking.day_end.")
 
 ConfigFile = Annotated[Path, typer.Argument(metavar="CONFIG", help="A drop-copy config, such as config/dropcopy.toml.")]
 Db = Annotated[
@@ -56,6 +63,9 @@ Db = Annotated[
 ]
 Connect = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="The venue's address. Overrides the config.")]
 Http = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Serve health and metrics on this address.")]
+Day = Annotated[datetime | None, _DAY]
+RequiredDay = Annotated[datetime, _DAY]
+Csv = Annotated[bool, typer.Option("--csv", help="Print CSV.")]
 
 dropcopy_app = typer.Typer(no_args_is_help=True, help="Record a member's drop copy from a FIX venue, and book it.")
 
@@ -119,54 +129,75 @@ def status(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
 
 
 @dropcopy_app.command()
-def positions(file: ConfigFile, db: Db = None, as_json: Json = False) -> None:
-    """Show net positions, average prices, realized PnL before fees, and fees.
+def positions(file: ConfigFile, db: Db = None, day: Day = None, as_json: Json = False, as_csv: Csv = False) -> None:
+    """Show net positions, now or at the end of a trade date, with all their realized PnL before fees, and fees.
 
-    Example: ordinal dropcopy positions config/dropcopy.toml --json
+    Example: ordinal dropcopy positions config/dropcopy.toml --day 2026-06-30
     """
+    from ordinal.dropcopy.booking.day_end import read_closing_positions
     from ordinal.dropcopy.booking.queries import read_positions
 
-    with _open(file, db) as (config, database), database.read() as connection:
-        rows = read_positions(connection, config)
-        _warn_if_unhealthy(connection, config)
-    if as_json:
-        print(json.dumps(rows))
-    else:
-        print_table(("account", "symbol", "quantity", "average_price", "realized_pnl", "fees"), rows)
+    with _read_books(file, db, day, as_json, as_csv) as (config, connection):
+        rows = read_closing_positions(connection, config, day.date()) if day else read_positions(connection, config)
+    _print_totals(("account", "symbol", "quantity", "average_price", "realized_pnl"), rows, as_json, as_csv)
+
+
+@dropcopy_app.command()
+def pnl(file: ConfigFile, day: RequiredDay, db: Db = None, as_json: Json = False, as_csv: Csv = False) -> None:
+    """Show one trade date's realized PnL before fees, and its fees, by account and symbol.
+
+    Example: ordinal dropcopy pnl config/dropcopy.toml --day 2026-06-30 --csv
+    """
+    from ordinal.dropcopy.booking.day_end import read_pnl
+
+    with _read_books(file, db, day, as_json, as_csv) as (config, connection):
+        rows = read_pnl(connection, config, day.date())
+    _print_totals(("account", "symbol", "fills", "realized_pnl"), rows, as_json, as_csv)
 
 
 @dropcopy_app.command()
 def fills(
     file: ConfigFile,
     db: Db = None,
+    day: Day = None,
     account: Annotated[str | None, typer.Option(help="Only this account.")] = None,
     symbol: Annotated[str | None, typer.Option(help="Only this symbol.")] = None,
-    limit: Annotated[int, typer.Option(min=1, max=10**9, help="Show at most this many of the latest fills.")] = 100,
+    limit: Annotated[
+        int | None, typer.Option(min=1, max=10**9, help="Only this many of the latest. Default: 100, or all of --day.")
+    ] = None,
     hole: Annotated[
         int | None, typer.Option(metavar="ID", help="Only the fills that the venue lost in this DATA_LOST hole.")
     ] = None,
     as_json: Json = False,
+    as_csv: Csv = False,
 ) -> None:
-    """Show the latest booked fills in execution order, after busts and corrections.
+    """Show the latest fills, or those of a trade date, in execution order and after busts and corrections.
 
-    Example: ordinal dropcopy fills config/dropcopy.toml --symbol ALFA
+    Example: ordinal dropcopy fills config/dropcopy.toml --day 2026-06-30 --csv
     """
-    from ordinal.dropcopy.booking.queries import read_fills, read_lost_fills
+    from ordinal.dropcopy.booking.queries import read_day_fills, read_fills, read_lost_fills
 
-    with _open(file, db) as (config, database), database.read() as connection:
-        if hole is None:
-            rows = read_fills(connection, account, symbol, limit + 1)
+    limit = limit or (sys.maxsize if day else _LATEST_FILLS)
+    with _read_books(file, db, day, as_json, as_csv) as (config, connection):
+        dates = config.booking.trade_dates
+        if hole is not None:
+            lost = read_lost_fills(connection, hole, dates)
+            rows = [row for row in lost if day is None or row["trade_date"] == str(day.date())]
+        elif day:
+            rows = read_day_fills(connection, dates, day.date())
         else:
-            lost = read_lost_fills(connection, hole)
-            rows = [row for row in lost if account in (None, row["account"]) and symbol in (None, row["symbol"])]
-        _warn_if_unhealthy(connection, config)
+            rows = read_fills(connection, account, symbol, limit + 1, dates)
+    rows = [row for row in rows if account in (None, row["account"]) and symbol in (None, row["symbol"])]
     if len(rows) > limit:
         del rows[:-limit]
         print(f"showing the latest {limit} fills; raise --limit for more", file=sys.stderr)
     if as_json:
         print(json.dumps(rows))
+    elif as_csv:
+        print_csv(_FILL_CSV_COLUMNS, rows)
     else:
-        print_table(_FILL_COLUMNS, [{**row, "time": format_time(row["transact_time"])} for row in rows])
+        mark = ("corrected_by",) if any(row["corrected_by"] for row in rows) else ()
+        print_table(_FILL_COLUMNS + mark, [{**row, "time": format_time(row["transact_time"])} for row in rows])
 
 
 @dropcopy_app.command()
@@ -439,6 +470,34 @@ def _open(file: Path, db: str | None) -> Iterator[tuple[DropCopyConfig, Database
         yield config, database
 
 
+@contextmanager
+def _read_books(
+    file: Path, db: str | None, day: datetime | None, as_json: bool, as_csv: bool
+) -> Iterator[tuple[DropCopyConfig, Connection]]:
+    """Open one snapshot of the books, and warn if they may be incomplete."""
+    from ordinal.dropcopy.trade_dates import FIRST_DATE, LAST_DATE
+
+    if as_json and as_csv:
+        raise UsageError("--csv: not allowed with --json; omit one")
+    if day and not FIRST_DATE <= day.date() <= LAST_DATE:
+        raise UsageError(f"--day: {day.date()} is not allowed; allowed: {FIRST_DATE} to {LAST_DATE}")
+    with _open(file, db) as (config, database), database.read() as connection:
+        yield config, connection
+        if not (health := _read_health(connection, config)).is_ready:
+            print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
+        if day and (end := config.booking.trade_dates.find_period(day.date())[1]) > time.time_ns():
+            print(f"warning: trade date {day.date()} lasts until {format_time(end)}", file=sys.stderr)
+
+
+def _print_totals(columns: Sequence[str], rows: Sequence[Mapping[str, Any]], as_json: bool, as_csv: bool) -> None:
+    if as_json:
+        print(json.dumps(rows))
+    elif as_csv:
+        print_csv(columns, rows)
+    else:
+        print_table((*columns, "fees"), rows)
+
+
 def _serve(config: DropCopyConfig, roles: Sequence[str], http: bool) -> None:
     from ordinal.dropcopy.service import create_role, run_until_signal
 
@@ -455,11 +514,6 @@ def _read_health(connection: Connection, config: DropCopyConfig) -> IngestionHea
     from ordinal.dropcopy.health import assess_health, read_facts
 
     return assess_health(read_facts(connection), config, time.time_ns())
-
-
-def _warn_if_unhealthy(connection: Connection, config: DropCopyConfig) -> None:
-    if not (health := _read_health(connection, config)).is_ready:
-        print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
 
 
 @contextmanager

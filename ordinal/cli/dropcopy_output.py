@@ -1,7 +1,8 @@
 """Text output of the `ordinal dropcopy` commands. Text from the venue is escaped."""
 
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
@@ -43,6 +44,25 @@ def format_time(nanoseconds: UtcNs) -> str:
 def print_table(columns: Sequence[str], rows: Iterable[Mapping[str, object]]) -> None:
     """Print the given keys of each row, or only the headings if there are no rows."""
     print_rows(({column: _select_value(row, column) for column in columns} for row in rows), empty="  ".join(columns))
+
+
+def print_csv(columns: Sequence[str], rows: Iterable[Mapping[str, Any]]) -> None:
+    """Print the given keys of each row as `ordinal export` would, followed by `fee` and `fee_currency`."""
+    from ordinal.history.reporting.export import write_csv
+    from ordinal.history.reporting.rows import DecimalText, MemberText, OptionalTime
+
+    kinds = dict.fromkeys(("fills", "quantity", "price", "average_price", "realized_pnl", "fee"), DecimalText)
+    kinds |= dict.fromkeys(("transact_time", "corrected_at"), OptionalTime)
+
+    def split_fees(row: Mapping[str, Any]) -> Iterator[list[object]]:
+        """Yield a line for each currency. Only the first has the other numbers, so that every column can be summed."""
+        values = [row[name] for name in columns]
+        for currency, amount in row["fees_by_currency"].items() or [("", "0")]:
+            yield [*values, amount, currency]
+            values = [None if kinds.get(name) is DecimalText else row[name] for name in columns]
+
+    header: dict[str, object] = {name: kinds.get(name, MemberText) for name in (*columns, "fee", "fee_currency")}
+    write_csv(sys.stdout.buffer, header, (line for row in rows for line in split_fees(row)))
 
 
 def print_health(health: IngestionHealth, feed_consumers: Sequence[Mapping[str, object]]) -> None:

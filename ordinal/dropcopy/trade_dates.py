@@ -40,3 +40,7 @@ class TradeDates(NamedTuple):
         if read_clock(early) < end:  # the clocks skip it
             early += bisect_left(range(early, late), end, key=read_clock)
         return early * SECOND_NS
+
+
+UTC_DATES = TradeDates(time(), ZoneInfo("UTC"))
+"""The default."""

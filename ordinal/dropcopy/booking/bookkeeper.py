@@ -280,7 +280,8 @@ class Bookkeeper:
             raise BookingError(f"ExecID {report.exec_id}: {'; '.join(differences)}; {remedy}", CONFLICTING_DUPLICATE)
         self._journal.contracts.add(report, self._rules.contract_tags)
         self._count_duplicate(known, report)
-        for name in ("liquidity", "order_id", "account"):  # only a pending amendment can lack its account
+        # Only a pending amendment can lack its account.
+        for name in ("liquidity", "order_id", "account", "client_order_id", "client", "trader"):
             if not getattr(known, name) and (value := getattr(report, name)):
                 self._journal.edit(known)
                 setattr(known, name, value)

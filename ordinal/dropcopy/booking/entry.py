@@ -67,8 +67,8 @@ class FillGroup(NamedTuple):
 class JournalEntry(Struct, eq=False, gc=False):
     """A fill, bust, correction, placeholder or settlement: one row of `fill_journal`.
 
-    The fields up to `waiting_since` are the table's columns, in order. The bookkeeper sets the fields from `id` on. The
-    booking code uses these terms:
+    The fields up to `trader` are the table's columns, in order. The bookkeeper sets those from `id` to
+    `trade_date`. The booking code uses these terms:
 
     - A *report* is an entry that was read from a message or a clearing record, and is not yet in the journal.
     - An *amendment* is a bust or a correction.
@@ -127,6 +127,12 @@ class JournalEntry(Struct, eq=False, gc=False):
     A lone half is `waiting`, and `placeholder` after its timeout. None if no other half has arrived or is expected.
     """
     waiting_since: UtcNs | None = None
+    trade_date: str | None = None
+    """The trade date of the time in `sort_key`, such as `2026-01-05`."""
+    client_order_id: str | None = None
+    """A fill's ClOrdID(11). It is only a label, like the client and the trader."""
+    client: str | None = None
+    trader: str | None = None
 
     # The remaining fields are not stored.
     identity: Identity | None = None

@@ -13,6 +13,7 @@ from exchange.runtime.times import DAY_NS, UtcNs
 from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.accounts import Accounts
 from ordinal.dropcopy.booking.changes import Change, append_changes, find_standing, get_details
+from ordinal.dropcopy.booking.dating import date_entries
 from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
@@ -204,6 +205,7 @@ class Journal:
         it.
         """
         append_changes(self._connection, self.changes + self._list_updates(), now)
+        date_entries([*self._added, *map(self._by_id.__getitem__, self._before_edit)], self._rules.booking.trade_dates)
         changes = list(self._added)
         updates = defaultdict(list)
         for before in self._before_edit.values():

@@ -159,7 +159,14 @@ def _rewind(connection: Connection, account: str, symbol: str, sort_key: bytes) 
     columns = position_checkpoints.c
     own = (columns.account == account) & (columns.symbol == symbol)
     connection.execute(delete(position_checkpoints).where(own, columns.sort_key >= sort_key))
-    row = connection.execute(select(position_checkpoints).where(own).order_by(columns.sort_key.desc()).limit(1)).first()
+    return read_checkpoint(connection, account, symbol, sort_key)
+
+
+def read_checkpoint(connection: Connection, account: str, symbol: str, before: bytes) -> NetPosition:
+    """Return the last checkpoint before a sort key, or an empty position."""
+    sort_key = position_checkpoints.c.sort_key
+    query = select(position_checkpoints).filter_by(account=account, symbol=symbol).where(sort_key < before)
+    row = connection.execute(query.order_by(sort_key.desc()).limit(1)).first()
     return NetPosition(*row) if row else NetPosition(account, symbol)
 
 

@@ -14,6 +14,7 @@ from sqlalchemy import Connection, Row, func, insert, select, update
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.clearing import parse_record
+from ordinal.dropcopy.booking.dating import SETTINGS_KEY, redate_journal
 from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, encode_time, unfold_groups
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -68,7 +69,8 @@ class BookingSettings:
             if key in READING_KEYS
         }
         self._values["booking.placeholder_account"] = config.booking.placeholder_account
-        self._text = json.dumps({**self._values, "instrument": tables["instrument"]})
+        dates = [tables["booking"]["day_end"][:8], tables["booking"]["time_zone"]]
+        self._text = json.dumps({**self._values, "instrument": tables["instrument"], SETTINGS_KEY: dates})
         self._revision: int | None = None
         self._compared: tuple[object, ...] = ()
         self._conflict: str | None = None
@@ -101,6 +103,7 @@ class BookingSettings:
         if (stored := connection.execute(_STORED).first()) is None:
             connection.execute(insert(booking_settings).values(**values, revision=int(is_forced)))
         elif is_forced or stored.digest != self._digest:
+            redate_journal(connection, self._config.booking.trade_dates)
             revision = stored.revision + 1 if is_forced else stored.revision
             connection.execute(update(booking_settings).values(**values, revision=revision))
 

@@ -55,6 +55,7 @@ RESTATE = "pass `--clearing CSV` with the reconciled records as the new config w
 _ENTRY = fill_journal.c
 _IS_BOOKED = (_ENTRY.status == "booked") & (_ENTRY.action != "placeholder")
 _BOOKKEEPING = {"id", "fill_id", "log_position", "generation", "sort_key", "pairing", "waiting_since", "reported_fee"}
+_BOOKKEEPING |= {"trade_date", "client_order_id", "client", "trader"}
 _COMPARED = [index for index, column in enumerate(fill_journal.columns) if column.name not in _BOOKKEEPING]
 _TRADES = select(consumer_watermarks).filter_by(name="trades")
 

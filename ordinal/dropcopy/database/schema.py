@@ -3,6 +3,7 @@
 A table's `info["forbid"]` lists statements, such as DELETE, that a trigger rejects on that table.
 """
 
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
@@ -12,6 +13,7 @@ from sqlalchemy import (
     CheckConstraint,
     Column,
     Connection,
+    Date,
     Dialect,
     Index,
     Integer,
@@ -25,6 +27,8 @@ from sqlalchemy import (
     text,
 )
 from sqlalchemy.types import TypeEngine
+
+from ordinal.dropcopy.database.views import create_views
 
 Fees = tuple[tuple[str, Decimal], ...]
 """Fees as (currency, amount) pairs, sorted by currency and without zero amounts. An unreported currency is empty."""
@@ -49,7 +53,7 @@ roles = Table(
     "roles",
     metadata,
     Column("name", Text, primary_key=True),
-    Column("token", BigInteger, nullable=False),
+    Column("fence", BigInteger, key="token", nullable=False),
 )
 
 # A single row: the source's identity, session state and liveness. Only the recorder updates it.
@@ -224,6 +228,25 @@ class FeesText(TypeDecorator[Fees]):
         return tuple((currency, Decimal(amount)) for amount, _, currency in parts)
 
 
+class IsoDate(TypeDecorator[str]):
+    """A date such as `2026-01-05`: DATE on PostgreSQL, and text on SQLite."""
+
+    impl = Text
+    cache_ok = True
+
+    def load_dialect_impl(self, dialect: Dialect) -> TypeEngine[Any]:
+        """Select the storage type."""
+        return dialect.type_descriptor(Text() if dialect.name == "sqlite" else Date())
+
+    def process_bind_param(self, value: str | None, dialect: Dialect) -> date | str | None:
+        """Encode a value."""
+        return value if value is None or dialect.name == "sqlite" else date.fromisoformat(value)
+
+    def process_result_value(self, value: Any, dialect: Dialect) -> str | None:
+        """Decode a value."""
+        return None if value is None else str(value)
+
+
 def _partial_index(name: str, condition: str, *columns: str) -> Index:
     return Index(name, *columns, sqlite_where=text(condition), postgresql_where=text(condition))
 
@@ -260,6 +283,11 @@ fill_journal = Table(
     Column("fee", FeesText, nullable=False),
     Column("pairing", Text),
     Column("waiting_since", BigInteger),
+    Column("trade_date", IsoDate),
+    Column("client_order_id", Text),
+    Column("client", Text),
+    Column("trader", Text),
+    Index("fill_dates", "trade_date"),
     Index("fill_key", "exec_id", "generation", "side", "liquidity", "symbol", "action", unique=True),
     Index("execution_order", "account", "symbol", "sort_key"),
     _partial_index("trade_halves", "trade_id IS NOT NULL", "trade_id", "generation"),
@@ -365,8 +393,9 @@ BOOK_TABLES = (clearing_records, fill_journal, orders, contracts, member_account
 
 
 def create_tables(connection: Connection) -> None:
-    """Create the tables, indexes and triggers in an empty database."""
+    """Create the tables, indexes, triggers and views in an empty database."""
     metadata.create_all(connection, checkfirst=False)  # a table that exists is a member's (foreign_objects.py)
+    create_views(connection)
     connection.execute(insert(schema_version).values(version_num=VERSION))
     is_sqlite = connection.dialect.name == "sqlite"
     if not is_sqlite:

@@ -27,7 +27,7 @@ from sqlalchemy.exc import ArgumentError
 from exchange.runtime.files import make_directory, path_exists
 from exchange.runtime.remedies import format_command
 from ordinal.dropcopy.database.foreign_objects import claim_tables_of_0002, refuse_conflicts, remove_stray_triggers
-from ordinal.dropcopy.database.migration import migrate
+from ordinal.dropcopy.database.migration import MIGRATIONS, migrate
 from ordinal.dropcopy.database.postgresql import build_postgresql_engine, check_encoding, is_schema_from_environment
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
@@ -38,8 +38,8 @@ _OLDEST_SQLITE = (3, 35)  # for RETURNING
 _UNUSABLE_STATES = ("42501", "3F000", "22P05")  # no privilege, no such schema, or a character that the encoding lacks
 
 _INCREMENT_TOKEN = text(
-    "INSERT INTO roles (name, token) VALUES (:name, :step)"
-    " ON CONFLICT (name) DO UPDATE SET token = roles.token + :step RETURNING token"
+    "INSERT INTO roles (name, fence) VALUES (:name, :step)"
+    " ON CONFLICT (name) DO UPDATE SET fence = roles.fence + :step RETURNING fence"
 )
 
 
@@ -91,7 +91,10 @@ class Database:
         self.engine.dispose()
 
     def create(self, identity: str) -> None:
-        """Create the tables unless they exist, then `verify` them. Several processes may do this at once."""
+        """Create or migrate the tables, then `verify` them. Several processes may do this at once.
+
+        Raises RoleLockError if a migration is due while an ingester of an earlier release runs.
+        """
         with self._translate_errors(), ExitStack() as stack:
             if self.file:
                 fcntl.flock(self._open_lock_file(stack, "creation"), fcntl.LOCK_EX)
@@ -101,7 +104,7 @@ class Database:
                 if _read_version(connection) in (None, "0002"):
                     remove_stray_triggers(connection)
             with self._change_schema() as connection:
-                self._create_or_migrate(connection, identity)
+                self._create_or_migrate(stack, connection, identity)
             if self.file:  # only now, because the mode is permanent, and a refused file may be a member's
                 with self.engine.connect() as connection:
                     connection.exec_driver_sql("PRAGMA journal_mode = WAL")
@@ -114,10 +117,13 @@ class Database:
                 connection.execute(select(func.pg_advisory_xact_lock(*_advisory_key("creation"))))
             yield connection
 
-    def _create_or_migrate(self, connection: Connection, identity: str) -> None:
+    def _create_or_migrate(self, stack: ExitStack, connection: Connection, identity: str) -> None:
         version = _read_version(connection)
         if version == VERSION:
             return
+        if version in MIGRATIONS:
+            self._check_source(connection, identity)
+            self._exclude_roles(stack, connection)
         with refuse_conflicts(connection, self.name, is_new=not version):
             if version == "0002":
                 claim_tables_of_0002(connection, self.name)
@@ -153,15 +159,38 @@ class Database:
         with self.read() as connection:
             if not (version := _read_version(connection)):
                 raise InvalidInputError(absent, key="database")
-            if version != VERSION:
+            if version != VERSION and version not in MIGRATIONS:
                 raise InvalidInputError(
                     f"{self.name} has schema {version}, not {VERSION};"
                     " use a new database, or the version of Ordinal that created this one",
                     key="database",
                 )
-            if (owner := connection.scalar(select(source.c.identity))) != identity:
+            self._check_source(connection, identity)
+            if version != VERSION:
                 raise InvalidInputError(
-                    f"{self.name} holds source {owner}, not {identity}; use one database per source", key="database"
+                    f"{self.name} has schema {version} of an earlier release; stop that release's ingester,"
+                    f" and migrate the database by starting `{format_command('dropcopy run')}`",
+                    key="database",
+                )
+
+    def _check_source(self, connection: Connection, identity: str) -> None:
+        if (owner := connection.scalar(select(source.c.identity))) != identity:
+            raise InvalidInputError(
+                f"{self.name} holds source {owner}, not {identity}; use one database per source", key="database"
+            )
+
+    def _exclude_roles(self, stack: ExitStack, connection: Connection) -> None:
+        """Hold every role until the migration has ended. This release takes none before that."""
+        for role in connection.scalars(select(roles.c.name)).all():
+            if self.file:
+                is_free = self._try_lock(stack, connection, role)
+            else:
+                is_free = bool(connection.scalar(select(func.pg_try_advisory_xact_lock(*_advisory_key(role)))))
+            if not is_free:
+                raise RoleLockError(
+                    f"{self.name} must be migrated, but an ingester of an earlier release runs on it as `{role}`;"
+                    " stop all its processes, and start again",
+                    key="database",
                 )
 
     @contextmanager

@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing, contextmanager
 from enum import StrEnum
 from functools import lru_cache, partial
 from importlib.util import find_spec
+from itertools import batched
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -96,6 +97,13 @@ def export_member_trades(
         for row in rows:
             trades.add(row)
     return ExportedFile(str(path), trades.rows)
+
+
+def write_csv(stream: BinaryIO, columns: dict[str, object], rows: Iterable[Sequence[object]]) -> None:
+    """Write any rows in the format of the exported files. `columns` maps each name to an annotation of rows.py."""
+    with closing(_CsvWriter(stream, columns)) as writer:
+        for batch in batched(rows, BATCH_ROWS, strict=False):
+            writer.write(zip(*batch, strict=True))
 
 
 @contextmanager

@@ -3,9 +3,12 @@
 If one of these tests fails after a change of a table, add a migration (ordinal/dropcopy/database/schema.py).
 """
 
+import fcntl
+import signal
 import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import psycopg
@@ -13,7 +16,9 @@ import pytest
 from pyarrow import parquet
 from sqlalchemy import exc, inspect, text
 
+from ordinal.cli.app import run_command
 from ordinal.dropcopy.database.store import Database
+from ordinal.dropcopy.errors import InvalidInputError, RoleLockError
 from tests.golden.releases.dropcopy_sample import BUY, DUMP, SELL, create_roles, format_half, send_trade
 from tests.golden.releases.ingester import Ingester
 from tests.golden.releases.recorder import unpack
@@ -21,6 +26,7 @@ from tests.golden.releases.samples import list_samples, read_notes
 from tests.kit.postgres import BINARIES, PostgresServer
 from tests.kit.waiting import until_equal
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
+from tests.ordinal.dropcopy.rig import IDENTITY
 from tests.ordinal.dropcopy.scripted_venue import ScriptedVenue
 
 pytestmark = pytest.mark.long
@@ -28,6 +34,19 @@ pytestmark = pytest.mark.long
 FILL = "exec_id action account side quantity price fee pairing"
 POSITION = "account symbol quantity average_price realized_pnl fees_by_currency"
 COPIED = "1B 1S 2B 2S BUST-B BUST-S 3B 3S CORRECTION-B CORRECTION-S 4B 6S"
+KILLED_MIGRATION = """
+import os, signal, sys
+from sqlalchemy import event
+from ordinal.dropcopy.database.store import Database
+
+def kill_before_the_commit(connection, cursor, statement, *_):
+    if statement.startswith("UPDATE dropcopy_version"):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+database = Database(sys.argv[1])
+event.listen(database.engine, "after_cursor_execute", kill_before_the_commit)
+database.create(sys.argv[2])
+"""
 TRIGGERS = {
     "sqlite": "SELECT tbl_name, name FROM sqlite_master WHERE type = 'trigger'",
     "postgresql": "SELECT relname, tgname FROM pg_trigger JOIN pg_class ON pg_class.oid = tgrelid"
@@ -36,20 +55,26 @@ TRIGGERS = {
 
 
 @pytest.fixture(params=[*list_samples("dropcopy-sqlite"), *list_samples("dropcopy-postgresql")])
-def ingester(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Ingester]:
+def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[tuple[Path, str]]:
+    """The directory of a sample, and the URL of its database, which is not yet migrated."""
     sample = unpack(request.param, tmp_path)
     if request.param.endswith("sqlite"):
-        yield Ingester(sample, f"sqlite:///{sample}/dropcopy.db")
+        yield sample, f"sqlite:///{sample}/dropcopy.db"
         return
     server: PostgresServer = request.getfixturevalue("postgres")
     url = create_roles(server)
     try:
         load = BINARIES / "psql", "-Xq", "--set=ON_ERROR_STOP=1", "--file", sample / DUMP, server.url
         subprocess.run(load, check=True, stdout=subprocess.DEVNULL)
-        yield Ingester(sample, url)
+        yield sample, url
     finally:
         with psycopg.connect(server.url) as connection:
             connection.execute("DROP OWNED BY books, reports CASCADE; DROP ROLE books, reports")
+
+
+@pytest.fixture
+def ingester(stored: tuple[Path, str]) -> Ingester:
+    return Ingester(*stored)
 
 
 def query(url: str, statement: str) -> list[tuple[object, ...]]:
@@ -88,12 +113,71 @@ def test_it_has_the_schema_of_a_new_database(ingester: Ingester, request: pytest
     assert describe_schema(ingester.url) == describe_schema(Ingester(ingester.directory, url).url)
 
 
+def test_a_migration_that_is_killed_leaves_the_old_database(stored: tuple[Path, str]) -> None:
+    directory, url = stored
+    before = describe_schema(url), query(url, "SELECT * FROM fill_journal ORDER BY id")
+    killed = subprocess.run([sys.executable, "-c", KILLED_MIGRATION, url, IDENTITY], check=False)
+    assert killed.returncode == -signal.SIGKILL
+    assert (describe_schema(url), query(url, "SELECT * FROM fill_journal ORDER BY id")) == before
+    test_it_has_its_books(Ingester(directory, url))
+
+
+def test_only_its_own_source_migrates_it_and_only_alone(
+    stored: tuple[Path, str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory, url = stored
+    before = describe_schema(url)
+    with closing(Database(url)) as database, ExitStack() as old_ingester:
+        with pytest.raises(InvalidInputError, match="holds source ACME-DC->ORDINAL, not B->X"):
+            database.create("B->X")
+        if database.file:  # the lock of a role, as release 2.0 takes it
+            fcntl.flock(old_ingester.enter_context(Path(f"{database.file}.trades.lock").open("a")), fcntl.LOCK_EX)
+        else:
+            lock = "SELECT pg_advisory_lock(hashtext(current_schema()), hashtext('dropcopy trades'))"
+            old_connection = old_ingester.enter_context(psycopg.connect(url, autocommit=True))
+            old_connection.execute(lock)
+            old_ingester.callback(old_connection.execute, "SELECT pg_advisory_unlock_all()")
+        with pytest.raises(RoleLockError, match="an earlier release runs on it as `trades`; stop all its processes"):
+            database.create(IDENTITY)
+    assert run_command(["dropcopy", "positions", str(directory / "dropcopy.toml"), "--db", url]) == 2
+    assert "migrate the database by starting `ordinal dropcopy run " in " ".join(capsys.readouterr().err.split())
+    assert describe_schema(url) == before
+
+    Ingester(directory, url)
+    # A `rebuild` or `reconcile` of 2.0 that began before the migration starts each transaction in this way.
+    with closing(Database(url)) as database, pytest.raises(Exception, match="token"), database.write() as connection:
+        connection.execute(text("INSERT INTO roles (name, token) VALUES ('trades', 0)"))
+
+
+def test_its_fills_get_the_labels_that_the_log_still_has(stored: tuple[Path, str]) -> None:
+    directory, url = stored
+    labels = "11=BUY-1|453=2|448=JANE|452=12|448=FUND-7|452=3|"
+    sides = "35=AE|552=2|54=1|11=OTHER|448=BOB|452=12|54=2|37=O1S|11=SELL-1|"
+    messages = {"1B": f"35=8|{format_half(1, BUY, '2 GOLD 100')}{labels}", "1S": sides, "4B": None}
+    with closing(Database(url)) as database, database.write() as connection:
+        for exec_id, message in messages.items():
+            position = f"(SELECT log_position FROM fill_journal WHERE exec_id = '{exec_id}' AND action = 'fill')"
+            connection.execute(text(f"DELETE FROM dropcopy_log WHERE position = {position}"))
+            if message:
+                row = f"(position, epoch, received_at, raw) VALUES ({position}, 1, 0, :raw)"
+                connection.execute(
+                    text(f"INSERT INTO dropcopy_log {row}"), {"raw": message.replace("|", "\1").encode()}
+                )
+    assert Ingester(directory, url).list_rows("fills", "exec_id cl_ord_id client trader", "--symbol", "GOLD")[:5] == [
+        "1B BUY-1 FUND-7 JANE",
+        "1S SELL-1 None None",
+        "3B None None None",
+        "3S None None None",
+        "4B None None None",
+    ]
+
+
 def test_it_has_its_books(ingester: Ingester) -> None:
     assert list_gold_fills(ingester) == [
         "1B fill DESK buy 2 100 1.5 paired",
         "1S fill FUND sell 2 100 1.5 paired",
-        "CORRECTION-B correction DESK buy 4 103 4.12 None",
-        "CORRECTION-S correction FUND sell 4 103 4.12 None",
+        "3B correction DESK buy 4 103 4.12 paired",
+        "3S correction FUND sell 4 103 4.12 paired",
         "4B fill DESK buy 5 99 4.95 placeholder",
         "4B placeholder UNMATCHED sell 5 99 0 None",
         "5B fill DESK buy 1 104 1.04 paired",
@@ -108,6 +192,18 @@ def test_it_has_its_books(ingester: Ingester) -> None:
     ]
     assert ingester.report("fills", "--symbol", "GOLD")[0]["transact_time"] == 1_741_172_401 * 10**9
     assert list_copied(ingester) == COPIED
+
+
+def test_its_views_have_its_books(ingester: Ingester) -> None:
+    fills = "SELECT account, sum(signed_quantity) FROM dropcopy_fills WHERE trade_date = '2025-03-05' GROUP BY account"
+    assert sorted(query(ingester.url, fills)) == [("DESK", 113), ("FUND", -109)]
+    trades = "SELECT trade_id, price, sell_account FROM dropcopy_trades WHERE symbol = 'GOLD' ORDER BY transact_time"
+    assert query(ingester.url, trades) == [
+        ("T1", 100, "FUND"),
+        ("T3", 103, "FUND"),
+        ("T4", 99, "UNMATCHED"),
+        ("T5", 104, "FUND"),
+    ]
 
 
 def test_it_has_its_decisions_and_protects_them(ingester: Ingester) -> None:
@@ -149,8 +245,8 @@ async def test_ingestion_continues(ingester: Ingester) -> None:
     assert list_gold_fills(ingester) == [
         "1B fill DESK buy 2 100 1.5 paired",
         "1S fill FUND sell 2 100 1.5 paired",
-        "AGAIN-B correction DESK buy 4 98 3.92 None",
-        "AGAIN-S correction FUND sell 4 98 3.92 None",
+        "3B correction DESK buy 4 98 3.92 paired",
+        "3S correction FUND sell 4 98 3.92 paired",
         "4B fill DESK buy 5 99 4.95 paired",
         "4S fill FUND sell 5 99 4.95 paired",
         "5B fill DESK buy 1 104 1.04 paired",

@@ -12,7 +12,7 @@ from sqlalchemy import select
 from ordinal.cli.app import run_command
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import resolutions
-from tests.ordinal.dropcopy.booking.books import fill
+from tests.ordinal.dropcopy.booking.books import correct, fill
 from tests.ordinal.dropcopy.rig import CONFIG, add_hole, append, drain, make_config
 from tests.tidy.sources import packages_loaded_by
 
@@ -162,3 +162,28 @@ def test_heavy_packages_are_loaded_only_when_needed():
 def test_confirm_needs_a_reason_and_cannot_replace_feed_heartbeats(command):
     assert command("confirm", "--by", "ann", "--why", " ")[0] == 2
     assert "only feed heartbeats" in command("confirm", "--by", "ann", "--why", "portal")[2]
+
+
+def test_a_trade_date_as_a_table_and_as_csv(database, command):
+    fees = "12=0.25|479=USD|136=1|137=-0.001|138=BTC"
+    frames = fill("1", 3, 100, "1=@SUM(A1)|11=A,B"), fill("2", -2, 99, f"1=@SUM(A1)|{fees}"), correct("3", "1", 4, 100)
+    append(database, *frames, fill("4", time="20260106-00:00:00"))
+    drain(database, TradeConsumer(make_config()))
+    day, noon = ("--day", "2026-01-05"), "2026-01-05T12:00:00.000000000Z"
+    assert command("fills", *day, "--csv")[1].split("\r\n") == [
+        "trade_date,transact_time,exec_id,account,symbol,side,quantity,price,liquidity,order_id,cl_ord_id,trade_id,"
+        "client,trader,corrected_by,corrected_at,fee,fee_currency",
+        f'2026-01-05,{noon},1,\'@SUM(A1),ALFA,buy,4,100,,O1,"A,B",,,,3,{noon},0,',
+        f"2026-01-05,{noon},2,'@SUM(A1),ALFA,sell,2,99,,O1,,,,,,,-0.001,BTC",
+        f"2026-01-05,{noon},2,'@SUM(A1),ALFA,sell,,,,O1,,,,,,,0.25,USD",
+        "",
+    ]
+    assert [line.split()[-1] for line in command("fills", *day)[1].splitlines()] == ["corrected_by", "3", "-"]
+    assert command("positions", *day, "--csv")[1].splitlines()[1] == "'@SUM(A1),ALFA,2,100,-2,-0.001,BTC"
+    assert " ".join(command("pnl", *day)[1].split()) == (
+        "account symbol fills realized_pnl fees @SUM(A1) ALFA 2 -2 -0.001 BTC + 0.25 USD"
+    )
+    _, out, err = command("pnl", "--day", "2200-01-01", "--csv")
+    assert out == "account,symbol,fills,realized_pnl,fee,fee_currency\r\n"
+    assert "trade date 2200-01-01 lasts until 2200-01-02T00:00:00.000Z" in err
+    assert [command("pnl", *it)[0] for it in ((*day, "--csv", "--json"), ("--day", "0001-01-01"), ())] == [2, 2, 2]

@@ -94,6 +94,11 @@ class Member:
             commit_batch(lock, venue.state, venue.stored)
         venue.stored = Batch()
 
+    def list_versions(self):
+        """Return the ExecID of each standing fill, or that of its latest correction."""
+        rows = map(str.split, self.books.fills("exec_id corrected_by"))
+        return {exec_id if corrected_by == "None" else corrected_by for exec_id, corrected_by in rows}
+
     def read_health(self):
         self.books.consume()
         with self.books.database.read() as connection:
@@ -119,7 +124,7 @@ def test_books_are_true_or_the_gate_is_closed(database, seed, leaves_gaps, tmp_p
             for hole in health.holes:  # which leaves only CumQty to reveal the loss
                 accept_hole(database, hole.id, "ann", "no records", NOW)
             health = member.read_health()
-        delivered, booked = set(stream[: start + 7]) - lost, set(member.books.fills())
+        delivered, booked = set(stream[: start + 7]) - lost, member.list_versions()
         for history in histories:
             last = max((n for n, event in enumerate(history) if event in delivered), default=-1)
             is_true = list_live_fills(history[: last + 1]) == booked & {event.exec_id for event in history}
@@ -136,4 +141,4 @@ def test_books_are_true_or_the_gate_is_closed(database, seed, leaves_gaps, tmp_p
             member.receive([next(event for event in stream if event not in lost)], (), leaves_gaps)
         member.books.consume(now=NOW + SECOND_NS)  # the consumer matches the records to orders once a second
     assert member.read_health().problems == []
-    assert set(member.books.fills()) == list_live_fills(events)
+    assert member.list_versions() == list_live_fills(events)

@@ -54,7 +54,7 @@ def test_bust_and_corrections_of_a_filled_order(database):
     assert books.book(fill("G", 1000, 120)) == ["ACME ALFA 10000 102 0 0"]
     assert books.book(correct("H", "F", 9000, 120)) == ["ACME ALFA 10000 120 0 0"]
     assert books.book(fill("C", 1000, 100), fill("D", 9000, 110), bust("E", "C")) == ["ACME ALFA 10000 120 0 0"]
-    assert books.fills() == ["H", "G"]
+    assert books.fills() == ["D", "G"]
 
 
 @pytest.mark.parametrize(("trade", "cancel"), [("150=F", "150=H"), ("20=0|150=1", "20=1|150=1")])

@@ -193,7 +193,7 @@ def test_sending_time_stands_in_for_transact_time(database):
     books = Books(database, transact_time_optional=True)
     repeated = fill("A", 5, 100, f"52={NEXT_WEEK}|97=Y", "")
     assert books.book(repeated, correct("C", "B", -5, 120, f"52={NEXT_WEEK}", "")) == ["ACME ALFA 0 0 100 0"]
-    assert books.fills() == ["A", "C"]
+    assert books.fills() == ["A", "B"]
 
 
 @on_sqlite

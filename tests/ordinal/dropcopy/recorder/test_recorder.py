@@ -84,7 +84,7 @@ async def test_failed_commit_stops_the_recorder_and_loses_nothing(database: Data
             async with recording(database, venue.address) as task:
                 await until(lambda: read_source(database).connected)
                 with database.write() as connection:
-                    connection.execute(text("UPDATE roles SET token = token + 1"))
+                    connection.execute(text("UPDATE roles SET fence = fence + 1"))
                 venue.send("8", "17=A|150=F|")
                 await until(task.done)
         assert read_fill_ids(database) == []
