@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import NamedTuple, TypeGuard, get_args
 
 from exchange.records.trading.entities import find_recipient
@@ -95,6 +96,13 @@ class Scope:
     def owners(self) -> frozenset[str]:
         """Return the participants that own anything in scope."""
         return self.participants.union(owner for _, owner in (*self.accounts, *self.sessions))
+
+    def adds_to(self, earlier: Scope, participant: str) -> bool:
+        """Return whether this scope may have events of a participant that `earlier` has not."""
+        if participant in earlier.participants:
+            return False
+        added = (*(self.accounts - earlier.accounts), *(self.sessions - earlier.sessions))
+        return participant in self.participants or any(owner == participant for _, owner in added)
 
     def has_session(self, session: str, participant: str) -> bool:
         """Return whether all of a session's order events are in scope."""
@@ -196,6 +204,12 @@ class ScopeHistory:
     def reads_since(self, stream: str) -> UtcNs:
         """Return the time from which a user stream may contain events in scope. Call this only if `reads` is true."""
         return next(since for since, scope in self._scopes if scope.reads(stream))
+
+    def grown_at(self, stream: str) -> UtcNs:
+        """Return when the scope last gained events of a user stream. Call this only if `reads` is true."""
+        _, _, participant = stream.partition("/")
+        changes = pairwise(self._scopes)
+        return max(since for (_, earlier), (since, scope) in changes if scope.adds_to(earlier, participant))
 
     def sent_as(self, event: OrderEvent) -> str:
         """Return the order-entry session to name in a resent drop copy. It must be the same as in the original.

@@ -80,7 +80,8 @@ class ClientHistory(msgspec.Struct, array_like=True):
 class _SavedState(msgspec.Struct, array_like=True, frozen=True):
     """The feed state as stored in the session's journal. `totals` is keyed by user stream.
 
-    Releases before 1.2 ignore `client` and `subscription_ids`, and do not write them.
+    Releases before 1.2 ignore `client` and `subscription_ids`, and do not write them. Releases before 2.1 do the same
+    with `late_streams`.
     """
 
     totals: dict[str, TotalsState]
@@ -88,6 +89,7 @@ class _SavedState(msgspec.Struct, array_like=True, frozen=True):
     mass_status: bytes
     client: ClientHistory = msgspec.field(default_factory=ClientHistory)
     subscription_ids: tuple[bytes, ...] = ()
+    late_streams: tuple[str, ...] = ()
 
 
 def read_client_history(state: bytes) -> ClientHistory:
@@ -114,11 +116,14 @@ class DropCopyFeedState:
         self._mass_cancels = MassCancelCopies()
         self._mass_status = MassRequests(name)
         """The session's own mass status requests."""
+        self._late_streams: tuple[str, ...] = ()
+        """The user streams that had events before the scope first covered them."""
         self.client = ClientHistory()
         subscription_ids: tuple[bytes, ...] = ()
         if state:
             saved = msgspec.msgpack.decode(state, type=_SavedState)
             self.client, subscription_ids = saved.client, saved.subscription_ids
+            self._late_streams = saved.late_streams
             self._mass_status.restore(saved.mass_status, MonotonicNs(0))
             for stream, totals in saved.totals.items():
                 self._totals[stream] = RunningTotals(stream, totals if counts else TotalsState(totals.end))
@@ -129,7 +134,12 @@ class DropCopyFeedState:
         """Encode the state in the form that the constructor accepts."""
         totals = {stream: totals.state() for stream, totals in self._totals.items()}
         saved = _SavedState(
-            totals, self._mass_cancels.state(), self._mass_status.state(), self.client, self.subscriptions.list_ids()
+            totals,
+            self._mass_cancels.state(),
+            self._mass_status.state(),
+            self.client,
+            self.subscriptions.list_ids(),
+            self._late_streams,
         )
         return msgspec.msgpack.encode(saved)
 
@@ -146,6 +156,8 @@ class DropCopyFeedState:
         """Start a stream at `first`. Earlier records are not copied."""
         self._totals[stream] = RunningTotals(stream, TotalsState(first))
         self.subscriptions.start_at(stream, first)
+        if first:
+            self._late_streams += (stream,)
 
     def skip_to(self, stream: str, end: int) -> None:
         """Skip the records below `end`, which retention has removed."""
@@ -273,10 +285,18 @@ class DropCopyFeedState:
         make = replayed_copy if replayed else DropCopyEncoder.wrap
         return make(stream, position, session, stream.report(record, session))
 
-    def feed_heartbeat(self, last_ticks: Mapping[str, UtcNs], now: UtcNs) -> Message:
-        """Build a feed heartbeat with the totals of each stream in scope."""
+    def feed_heartbeat(self, last_ticks: Mapping[str, UtcNs], now: UtcNs, can_replay: bool = True) -> Message:
+        """Build a feed heartbeat with the totals of each stream in scope.
+
+        An account or session is usually added to a scope before it trades. Only a client that `can_replay` trades is
+        told of that, because it alone can find out whether it lacks any.
+        """
         scope = self.scopes.latest
         totals = {name: self._totals[name] for name in sorted(self._totals) if scope.reads(name)}
+        for name, total in totals.items():
+            first = self.scopes.reads_since(name)
+            last = self.scopes.grown_at(name) if can_replay else first
+            total.since = last if last != first or name in self._late_streams else 0
         return FEED_HEARTBEAT_BUILDERS[self.dialect](totals, last_ticks, now)
 
 

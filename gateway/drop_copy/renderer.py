@@ -164,7 +164,8 @@ class DropCopyRenderer:
             for stream in dispatcher.streams(participant)
             if stream.symbol_partition_name in dispatcher.last_ticks
         }
-        return self._feed_state.feed_heartbeat(last_ticks, now.wall)
+        can_replay = self._owned.fix.settings.dictionary.begin_string != b"FIX.4.2"
+        return self._feed_state.feed_heartbeat(last_ticks, now.wall, can_replay)
 
     # --- replays
 

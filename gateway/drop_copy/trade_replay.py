@@ -29,7 +29,7 @@ from exchange.reference.amendments import AmendmentIndex
 from exchange.reference.drop_copy_scope import ScopeHistory
 from exchange.streams.search import LogSearch
 from gateway.drop_copy.encoder import DropCopyEncoder
-from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.fields import Fields, timestamp_text
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.dictionary.wire_format import Dialect
@@ -173,6 +173,9 @@ class TradeReplay(HistoryReplay[Message]):
         self._scope = scope
         self._dialect = dialect
         self._dates = dates
+        self._earlier_reports, self._earlier_until = 0, 0
+        """The number and the latest time of the matching reports that only a later scope covers."""
+        self._earlier_members: set[str] = set()
         self._cause_ranges = _list_cause_ranges(request, amendments)
         self._causes = self._cause_ranges[0]
         """The range of causes that is being searched, one of `_cause_ranges`."""
@@ -194,8 +197,11 @@ class TradeReplay(HistoryReplay[Message]):
                         removed[name] = f"{name} is retained from {retained_from + 1} on"
                     found.append((yield from self._count(name, first, end)))
             trades = sum(matched.matches for matched in found)
-            text = f"{TradeRejectReason.HISTORY_REMOVED.name}: {', '.join(removed.values())}" if removed else ""
-            self._output.append(build_request_ack(self._request, trades, text))
+            notes = [f"{TradeRejectReason.HISTORY_REMOVED.name}: {', '.join(removed.values())}"] if removed else []
+            if self._earlier_reports:
+                members, until = ", ".join(sorted(self._earlier_members)), timestamp_text(self._earlier_until).decode()
+                notes.append(f"BEFORE_SCOPE: {self._earlier_reports} trade reports of {members} until {until}")
+            self._output.append(build_request_ack(self._request, trades, "; ".join(notes)))
             remaining = trades
             for matched in found:
                 yield from self._emit(matched, trades, remaining)
@@ -255,7 +261,14 @@ class TradeReplay(HistoryReplay[Message]):
                 position += 1
 
     def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
-        if self._scope.has_settlement(record, stream) and self._request.includes(record):
+        if isinstance(record, _Captured):
+            is_requested = record.cause in self._causes and self._request.matches(record)
+            # Such a trade is counted but not sent. It may date from before the member was this reader's client.
+            if is_requested and self._scope.latest.reporting_session(record):
+                self._earlier_reports += 1
+                self._earlier_until = max(self._earlier_until, record.transact_time)
+                self._earlier_members.add(record.participant)
+        elif self._scope.has_settlement(record, stream) and self._request.includes(record):
             # Send this News without an ApplSeqNum. The News can overtake live drop copies of earlier records, so a
             # number would look out of sequence.
             msg_type, body = settlement_news(stream.partition("/")[0], record)

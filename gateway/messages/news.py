@@ -49,15 +49,18 @@ class RunningTotals:
     - `first` is the 1-based stream position of the first report counted. That is the day's first report, unless
       counting began later.
     - `end` is the next stream position to read, counted from 0.
+    - `since` is when the scope began to cover the stream as it does now, if it may lack earlier events, or else 0.
+      It is not part of the state.
 
     To start in the middle of a stream, pass a state with only `end` set.
     """
 
-    __slots__ = ("_day_end", "_symbol_partition", "day", "digest", "end", "fills", "first", "reports")
+    __slots__ = ("_day_end", "_symbol_partition", "day", "digest", "end", "fills", "first", "reports", "since")
 
     def __init__(self, stream: str, state: TotalsState = TotalsState()) -> None:  # noqa: B008 (frozen)
         self._symbol_partition = stream.partition("/")[0]
         self.end, self.day, self.first, self.reports, self.fills, self.digest = state
+        self.since: UtcNs = 0
         self._day_end = self.day + DAY_NS if self.day else 0
 
     def add(self, copied: TapeRecord | None) -> None:
@@ -121,9 +124,10 @@ def _format_totals(stream: str, totals: RunningTotals, last_tick: UtcNs | None, 
     """Format one stream's totals as the stream name followed by name-value pairs."""
     day = timestamp_text(totals.day)[:8].decode() if totals.day else "none"
     age = "none" if last_tick is None else str(max(0, now - last_tick) // MILLISECOND_NS)
+    since = f" since {timestamp_text(totals.since).decode()}" if totals.since else ""
     return (
         f"{stream} position {totals.end} day {day} from {totals.first} reports {totals.reports} "
-        f"fills {totals.fills} digest {totals.digest:08x} tick_age_ms {age}"
+        f"fills {totals.fills} digest {totals.digest:08x} tick_age_ms {age}{since}"
     )
 
 

@@ -318,6 +318,11 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
             f"{description}; `{list_fills}` lists the booked fills that the venue no longer has;"
             f" bust those that do not stand, then run `{accept}`"
         )
+    if hole.loss is LossKind.BEFORE_SCOPE:
+        return (
+            f"{description} are older than this drop copy; get the venue's trade file of all days, and run"
+            f" `{format_reconcile(hole.id)}`; if they leave no open position, you may run `{accept}` instead"
+        )
     is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
     if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
         return f"{description}; wait while the recorder tries to recover it"

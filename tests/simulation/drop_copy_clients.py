@@ -92,6 +92,7 @@ class DropCopyClient(FixClient):
         stream, *words = part.split()
         reported = dict(zip(words[::2], words[1::2], strict=True))
         del reported["tick_age_ms"]
+        reported.pop("since", None)
         positions = ((self.positions[copy], copy) for copy in self.stored_reports & self.positions.keys())
         copies = [
             (position.number, _read_tags(copy))

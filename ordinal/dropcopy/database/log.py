@@ -19,6 +19,7 @@ CONTRACT_SETTLED = b"CONTRACT_SETTLED"
 """The Headline(148) of the News(B) in which Ordinal announces a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")
 _LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
+_EARLIER_TRADES = re.compile(r"BEFORE_SCOPE: (?:(\d{1,18}) trade reports|events) of .+? until ([0-9:.-]+)")
 _EXEC_ID = re.compile(r"(?P<partition>.+)-(?P<cause>\d{1,18})-T?\d{1,9}")
 
 
@@ -82,6 +83,8 @@ class LossKind(Enum):
     """The venue has started afresh, and will reuse ExecIDs. An operator should not resolve the hole."""
     LATEST_RECORDS = f"{DATA_LOST}: ", ""
     """The venue has announced a restore. The text is that of its News(B), which `parse_losses` reads."""
+    BEFORE_SCOPE = "BEFORE_SCOPE: ", ""
+    """The member traded before the drop copy covered it. `parse_earlier_trades` reads the text."""
 
     def encode_detail(self, text: str) -> str:
         """Return the `detail` of a hole of this kind."""
@@ -118,6 +121,13 @@ class VenueLoss(NamedTuple):
             and parts["partition"] == self.partition
             and self.first <= int(parts["cause"]) <= self.last
         )
+
+
+def parse_earlier_trades(detail: str) -> tuple[int | None, UtcNs] | None:
+    """Return the number of trade reports, if known, and their latest time for a BEFORE_SCOPE hole. Else return None."""
+    if (parts := _EARLIER_TRADES.match(detail)) is None:
+        return None
+    return int(parts[1]) if parts[1] else None, parse_timestamp(parts[2].encode())
 
 
 def parse_losses(text: str) -> list[VenueLoss]:

@@ -10,6 +10,9 @@ have received fills then. Unless the verifier has seen every earlier position, i
 trades. It opens no hole for this, because skipped positions are normal: many records of a stream, such as the responses
 to status requests, are never copied.
 
+A member may also have traded before the drop copy covered it. The heartbeat then says since when it does, and the
+acknowledgement of a replay of all trades counts the ones that the venue leaves out. Those open a hole.
+
 FIX 4.2 has no trade replay. Instead, the venue sends a feed heartbeat with position 0 before a session's first report.
 A database that receives this heartbeat knows that there are no earlier days to check.
 
@@ -47,9 +50,11 @@ _RETRY_AFTER_NS = 5 * SECOND_NS
 _TIME_LENGTH = len("20260105-12:00:00.123")
 _TOTALS = re.compile(
     r"(\S+) position (\d{1,19}) day (\w+) from (\d{1,19}) reports \d+ fills (\d{1,19}) digest ([0-9a-f]{8})"
-    r" tick_age_ms (?:(\d{1,12})|none)"
+    r" tick_age_ms (?:(\d{1,12})|none)(?: since ([0-9:.-]+))?"
 )
+_BEFORE_SCOPE = re.compile(r"BEFORE_SCOPE: (.+)")
 _EXEC_ID = re.compile(rb"(.+)-(\d{1,18})-(\d{1,9})")
+_MEMBER = re.compile(r"/(\S+) position ")
 _LOST_RANGE = re.compile(r"(\S+/\S+) \d+ to (\d{1,19})")
 _RETAINED_FROM = re.compile(r"(\S+) is retained from (\d{1,19}) on")
 _POSITION_TAGS = (
@@ -69,6 +74,8 @@ class _Totals(NamedTuple):
     fills: int
     digest: int
     tick_age_ns: int | None
+    since: UtcNs = 0
+    """When the scope began to cover the stream as it does now, if it may lack earlier events."""
 
 
 _BEGINNING = _Totals(0, "none", 0, 0, 0, None)
@@ -93,6 +100,7 @@ class _Stream(msgspec.Struct):
     verified_time: UtcNs = 0
     """The TransactTime before which every fill is known to be in the log. A replay starts here."""
     needs_replay: bool = False
+    since: UtcNs = 0
 
     def matches(self, totals: _Totals) -> bool:
         """Return whether the fill count and digest of the received reports equal the venue's, for the venue's day."""
@@ -120,6 +128,9 @@ class _FeedState(msgspec.Struct):
     has_baseline: bool = False
     last_not_delivered: tuple[str, int] = ("", 0)
     last_loss: str = ""
+    earlier_trades: str = ""
+    """What the venue last said of the trades from before the scope."""
+    has_earlier_trades_to_report: bool = False
     first_hole: int = 0
     """The log position of the first hole that awaits a matching feed heartbeat or a replay; 0 if there is none."""
     hole_kinds: set[HoleKind] = set()
@@ -267,10 +278,12 @@ class FeedVerifier:
                 fills=int(fills),
                 digest=int(digest, 16),
                 tick_age_ns=int(age) * MILLISECOND_NS if age else None,
+                since=parse_timestamp(since.encode()) if since else 0,
             )
-            for name, position, day, first, fills, digest, age in _TOTALS.findall(text)
+            for name, position, day, first, fills, digest, age, since in _TOTALS.findall(text)
         }
-        if text != "none" and len(reported) != text.count("; ") + 1:
+        has_unnamed_members = self._is_fix_4_2 and len(set(_MEMBER.findall(text))) > 1
+        if has_unnamed_members or (text != "none" and len(reported) != text.count("; ") + 1):
             self.reason = "a feed heartbeat is malformed, or covers several participants, which needs FIX 4.4 or later"
             return None
         if state.has_baseline and list(reported.values()) == [_BEGINNING]:
@@ -282,6 +295,31 @@ class FeedVerifier:
                 return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)
             if name not in reported and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
                 return self._on_data_lost(f"{name} no longer exists", row)
+        return self._check_scope(reported, row) or self._check_totals(reported, sent_at, row)
+
+    def _check_scope(self, reported: dict[str, _Totals], row: LogRow) -> Hole | None:
+        """Ask for all trades if a scope has grown since its stream was verified. Return the hole for earlier trades."""
+        state = self._state
+        for name, totals in reported.items():
+            known = state.streams.get(name, _Stream())
+            if totals.since != known.since and totals.since > known.verified_time:
+                state.streams[name], known.since = known, totals.since
+                if self._is_fix_4_2:
+                    self._note_earlier_trades(f"events of the member until {timestamp_text(totals.since).decode()}")
+                else:
+                    known.needs_replay, known.verified_time, self._replay = True, 0, None
+        if not state.has_earlier_trades_to_report:
+            return None
+        state.has_earlier_trades_to_report = False
+        return _build_hole(row, HoleKind.UNRECOVERABLE, LossKind.BEFORE_SCOPE.encode_detail(state.earlier_trades))
+
+    def _note_earlier_trades(self, text: str) -> None:
+        """Have the next feed heartbeat open a hole. Until then, the replay can still resolve the other holes."""
+        if text != self._state.earlier_trades:
+            self._state.earlier_trades, self._state.has_earlier_trades_to_report = text, True
+
+    def _check_totals(self, reported: dict[str, _Totals], sent_at: UtcNs, row: LogRow) -> Hole | Resolution | None:
+        state = self._state
         is_match = all(state.streams.get(name, _Stream()).matches(totals) for name, totals in reported.items())
         is_new_database = not (state.has_baseline or state.first_hole or state.last_loss)
         if differing := self._compare_and_adopt(reported, sent_at):
@@ -355,6 +393,8 @@ class FeedVerifier:
             replay.expected, replay.received = parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS), 0
             if any(not self._is_verified(name, int(first) - 1) for name, first in _RETAINED_FROM.findall(text)):
                 replay.removed = text
+            if not replay.since and (earlier := _BEFORE_SCOPE.search(text)):
+                self._note_earlier_trades(earlier[1])
         if replay.received != replay.expected:
             return None
         if replay.removed:
