@@ -30,6 +30,7 @@ from ordinal.cli.dropcopy_output import (
     print_health,
     print_log_check,
     print_rebuild,
+    print_reconciliation,
     print_table,
 )
 from ordinal.cli.parameters import Json, PlainPassword, progress_bars
@@ -212,15 +213,17 @@ def reconcile(
         tuple[str, str] | None,
         typer.Option(metavar="FROM TO", help="The file has every fill of this period, such as 2026-01-05T00:00Z."),
     ] = None,
+    member: Annotated[str, typer.Option(metavar="NAME", help="Whose file it is, if there are several members.")] = "",
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Compare, but change nothing.")] = False,
     db: Db = None,
     as_json: Json = False,
 ) -> None:
-    """Book the clearing records that are missing, and list differences. Exits with 1 if a record conflicts.
+    """Book the clearing records that are missing, and list the breaks. Exits with 1 if one remains.
 
     Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --by ann
     """
-    from ordinal.dropcopy.booking.reconcile import TimeSpan, reconcile
+    from ordinal.dropcopy.booking.coverage import TimeSpan
+    from ordinal.dropcopy.booking.reconcile import reconcile
 
     if hole and not by.strip():
         raise UsageError("--by: missing; name the person who confirms that the file covers the hole")
@@ -238,20 +241,22 @@ def reconcile(
             progress=partial(progress, "reconciling"),
             dry_run=dry_run,
             covers=period,
+            member=member,
         )
-    summary = (
-        f"{result.booked} {'to book' if dry_run else 'booked'}, {result.matched} matched,"
-        f" {result.conflicts} in conflict, {result.unlisted} not in the file"
-    )
-    lines = [*result.differences, summary, *(f"resolved hole {number}" for number in result.resolved_holes)]
-    print(json.dumps(asdict(result)) if as_json else "\n".join(map(printable, lines)))
-    if result.conflicts:
-        raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
-    if hole and not result.confirms_books:
-        commands = " and ".join(f"`{format_accept_loss(f'--hole {number}')}`" for number in hole)
-        raise CheckFailedError(
-            f"{csv}: lacks booked fills, so no hole was resolved; add the fills or their busts, or run {commands}"
-        )
+    if as_json:
+        print(json.dumps(asdict(result) | {"period": result.period and result.period._asdict()}))
+    else:
+        print_reconciliation(result, dry_run)
+    if breaks := len(result.differences):
+        problem = f"{csv}: {breaks} {'break' if breaks == 1 else 'breaks'}"
+        if hole and not dry_run:
+            commands = " and ".join(f"`{format_accept_loss(f'--hole {number}')}`" for number in hole)
+            problem += f", so no hole was resolved; add the missing fills or amendments to it, or run {commands}"
+        elif dry_run and result.booked:
+            problem += "; if the file is right, omit --dry-run to book what the books lack"
+        else:
+            problem += "; check that it is complete, and that its day ends at booking.day_end"
+        raise CheckFailedError(problem)
 
 
 @dropcopy_app.command("accept-loss")

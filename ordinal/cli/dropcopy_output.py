@@ -13,6 +13,7 @@ from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.cli.ledger_output import print_rows
 
 if TYPE_CHECKING:
+    from ordinal.dropcopy.booking.comparison import Reconciliation
     from ordinal.dropcopy.consumers.rebuild import Rebuild
     from ordinal.dropcopy.health import IngestionHealth
     from ordinal.dropcopy.log_check import LogCheck
@@ -108,6 +109,19 @@ def _select_value(row: Mapping[str, Any], column: str) -> object:
     if isinstance(row[column], bool):
         return "yes" if row[column] else "no"
     return row[column]
+
+
+def print_reconciliation(result: Reconciliation, is_dry_run: bool) -> None:
+    """Print the output of `reconcile`."""
+    for line in (*result.differences, *(f"{it} is later than the file" for it in result.later_amendments)):
+        print(printable(line))
+    print(f"compared {result.period or 'only the records of the file'}")
+    print(
+        f"{result.booked} {'to book' if is_dry_run else 'booked'}, {result.matched} matched,"
+        f" {result.conflicts} in conflict, {result.unlisted} not in the file"
+    )
+    for number in result.resolved_holes:
+        print(f"resolved hole {number}")
 
 
 def print_rebuild(result: Rebuild) -> None:

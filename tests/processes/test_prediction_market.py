@@ -205,7 +205,8 @@ async def test_every_view_of_a_contract_agrees_from_listing_to_payout(venue: Run
     with ingesting(venue, tmp_path):
         await until_equal(read_books, [("cy", "SNOW", "0", "-45", "0.31")])
         reconciled = ordinal("dropcopy", "reconcile", "books.toml", str(trade_file), "--dry-run", cwd=tmp_path)
-    assert (reconciled.returncode, reconciled.stdout) == (0, "0 to book, 5 matched, 0 in conflict, 0 not in the file\n")
+    assert reconciled.returncode == 0
+    assert reconciled.stdout.endswith("\n0 to book, 5 matched, 0 in conflict, 0 not in the file\n")
     for client in (entry, drop_copy):
         await client.log_off()
 

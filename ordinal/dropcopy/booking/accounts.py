@@ -36,26 +36,33 @@ class Accounts:
         if self._owners.get(label) == member:
             return label
         account = label or self._choose_default(member)
-        while (owner := self._find_owner(account)) not in (None, member):
+        while (owner := self.find_owner(account)) not in (None, member):
             account = f"{member}/{account}"
         if owner is None:
             self._owners[account] = member
             self._added.append((account, member))
         return account
 
+    def is_ambiguous(self, label: str) -> bool:
+        """Return whether a label, which may be empty, does not show whose account is meant."""
+        if len(self._members) < 2:
+            return False
+        return not label or any(self.find_owner(f"{member}/{label}") for member in self._members)
+
     def flush(self) -> None:
         """Write the new accounts."""
         insert_rows(self._connection, member_accounts, self._added)
 
     @cached_property
-    def _has_several_members(self) -> bool:
-        return len(self._reporting | read_members(self._connection)) > 1
+    def _members(self) -> set[str]:
+        return self._reporting | read_members(self._connection)
 
     def _choose_default(self, member: str) -> str:
-        owner = self._find_owner(self._default)
-        return self._default if owner == member or (owner is None and not self._has_several_members) else member
+        owner = self.find_owner(self._default)
+        return self._default if owner == member or (owner is None and len(self._members) < 2) else member
 
-    def _find_owner(self, account: str) -> str | None:
+    def find_owner(self, account: str) -> str | None:
+        """Return the member that owns an account, if it is known."""
         if account not in self._owners:
             self._load({account})
         return self._owners[account]

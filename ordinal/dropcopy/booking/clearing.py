@@ -97,6 +97,7 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
         symbol=parse_text("symbol", record["symbol"]),
         transact_time=_parse_any_time("transact_time", record["transact_time"]),
         order_id=parse_optional_text("order_id", record.get("order_id")),
+        member=record.get("member", ""),  # no column of a file: `reconcile --member` adds it
     )
     if action != "bust":
         entry.quantity = parse_quantity("quantity", record["quantity"], action)

@@ -33,13 +33,13 @@ def append(database: Database, *frames: bytes, now: int = NOW, epoch: int = 1, u
         connection.execute(update(source).values(last_position=end + len(rows)))
 
 
-def add_hole(database: Database, position: int) -> int:
+def add_hole(database: Database, position: int, detail: str = "gap fill over 7 to 8") -> int:
     values = {
         "position": position,
         "kind": "gap_fill",
         "epoch": 1,
         "detected_at": NOW,
-        "detail": "gap fill over 7 to 8",
+        "detail": detail,
     }
     with database.write() as connection:
         return connection.scalar(insert(holes).values(values).returning(holes.c.id))

@@ -33,12 +33,21 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
         "A,20260105-11:00:00,ACME,[b]X,buy,10,100.5\nB,20260105-11:00:01,ACME,[b]X,sell,4,101\n"
     )
     hole = add_hole(database, 1)
-    assert command("reconcile", csv, "--dry-run")[1].startswith("2 to book,")
+    code, out, _ = command("reconcile", csv, "--dry-run")
+    assert (code, out.splitlines()[1:]) == (
+        1,
+        [
+            "line 3: ExecID B (ACME sell 4 [b]X at 101) is in the file, but not booked",
+            "compared 2026-01-05T00:00:00Z to 2026-01-06T00:00:00Z",
+            "2 to book, 0 matched, 0 in conflict, 0 not in the file",
+        ],
+    )
     options = "--hole", hole, "--by", "ann"
     code, _, err = command("reconcile", csv, *options)
     assert (code, "does not cover hole 1 (2026-01-05T12:00:00Z to" in err) == (1, True)
     assert command("reconcile", csv, *options, "--covers", "2026-01-05T00:00Z", "2026-01-05T13:00Z") == (
         0,
+        "compared 2026-01-05T00:00:00Z to 2026-01-05T13:00:00Z\n"
         "2 booked, 0 matched, 0 in conflict, 0 not in the file\nresolved hole 1\n",
         "",
     )

@@ -3,7 +3,8 @@
 import pytest
 from sqlalchemy import insert, select
 
-from ordinal.dropcopy.booking.reconcile import TimeSpan, reconcile
+from ordinal.dropcopy.booking.coverage import TimeSpan
+from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.database.schema import holes, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from tests.ordinal.dropcopy.booking.books import Books, bust, fill, frame

@@ -3,7 +3,8 @@
 import pytest
 from sqlalchemy import select
 
-from ordinal.dropcopy.booking.reconcile import Reconciliation, reconcile
+from ordinal.dropcopy.booking.comparison import Reconciliation
+from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.consumers.accept_loss import discard_amendment
 from ordinal.dropcopy.database.schema import resolutions
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
@@ -32,7 +33,10 @@ def test_reconcile_closes_a_hole_before_unconsumed_rows_and_can_be_repeated(data
     books, hole = Books(database, "ordinal"), add_hole(database, 2)
     assert books.consume(fill("A", extra="851=1"), fill("C", 10, 120, "851=2|527=T", f"{NOON}.5")) == (1, "HOLE")
     lines = record("C", "BUY,10,120"), record("A", time="2026-01-05T06:00:00-06:00"), record("B", "sell,10,110")
-    assert run(books, *lines, holes=[hole], dry_run=True) == Reconciliation(booked=2, matched=1)
+    assert run(books, *lines, holes=[hole], dry_run=True).differences == [
+        "line 4: ExecID B (ACME sell 10 ALFA at 110) is in the file, but not booked",
+        "line 2: ExecID C (ACME buy 10 ALFA at 120) is in the file, but not booked",
+    ]
     assert run(books, *lines, holes=[hole]) == Reconciliation(booked=2, matched=1, resolved_holes=[hole])
     assert run(books, *lines, holes=[hole]) == Reconciliation(matched=3)
     assert books.book() == ["ACME ALFA 10 120 100 0"]
@@ -63,7 +67,7 @@ def test_corrected_fill_matches_by_its_history_or_its_final_values(database, run
     assert run(books, *history, columns=",action,ref_exec_id") == Reconciliation(matched=2)
     assert books.book(fill("A"), correct("B", "A", 8, 99, time=NEXT_WEEK)) == ["ACME ALFA 8 99 0 0"]
     assert run(books, record("A", "buy,8,99")) == run(books, record("B", "buy,8,99")) == Reconciliation(matched=1)
-    assert run(books, record("A")).conflicts == 1
+    assert run(books, record("A"), record("C", time=NEXT_WEEK)).conflicts == 1
 
 
 def test_ref_time_resolves_an_ambiguous_bust(database, run):

@@ -12,7 +12,8 @@ from exchange.partitioners.user_partitioner import split_tape_record
 from exchange.records.trading import operator_commands
 from exchange.records.trading.trade_tape import decode_tape
 from gateway.messages.execution_report import render
-from ordinal.dropcopy.booking.reconcile import Reconciliation, reconcile
+from ordinal.dropcopy.booking.comparison import Reconciliation
+from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.database.store import Database
 from tests.kit.records import amend_trade, bust_trade, instrument_set
 from tests.ordinal.dropcopy.booking.books import Books
