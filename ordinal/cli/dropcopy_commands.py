@@ -205,6 +205,7 @@ def fills(
 def reconcile(
     file: ConfigFile,
     csv: Annotated[Path, typer.Argument(metavar="CSV", help="The clearing records.")],
+    day: Day = None,
     hole: Annotated[
         list[int] | None, typer.Option(metavar="ID", help="A hole that the file covers. Repeatable.")
     ] = None,
@@ -220,17 +221,22 @@ def reconcile(
 ) -> None:
     """Book the clearing records that are missing, and list the breaks. Exits with 1 if one remains.
 
-    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --hole 1 --by ann
+    Example: ordinal dropcopy reconcile config/dropcopy.toml clearing.csv --day 2026-06-30 --dry-run
     """
     from ordinal.dropcopy.booking.coverage import TimeSpan
     from ordinal.dropcopy.booking.reconcile import reconcile
 
     if hole and not by.strip():
         raise UsageError("--by: missing; name the person who confirms that the file covers the hole")
+    if day and covers:
+        raise UsageError("--covers: not allowed with --day; omit one")
+    _check_day(day)
     period = TimeSpan(*map(_parse_covered_time, covers)) if covers else None
     if period and period.start > period.end:
         raise UsageError(f"--covers: {period} is not a period; give the earlier time first")
     with _open(file, db) as (config, database), progress_bars() as progress:
+        if day:
+            period = TimeSpan(*config.booking.trade_dates.find_period(day.date()))
         result = reconcile(
             database,
             config,
@@ -480,18 +486,22 @@ def _read_books(
     file: Path, db: str | None, day: datetime | None, as_json: bool, as_csv: bool
 ) -> Iterator[tuple[DropCopyConfig, Connection]]:
     """Open one snapshot of the books, and warn if they may be incomplete."""
-    from ordinal.dropcopy.trade_dates import FIRST_DATE, LAST_DATE
-
     if as_json and as_csv:
         raise UsageError("--csv: not allowed with --json; omit one")
-    if day and not FIRST_DATE <= day.date() <= LAST_DATE:
-        raise UsageError(f"--day: {day.date()} is not allowed; allowed: {FIRST_DATE} to {LAST_DATE}")
+    _check_day(day)
     with _open(file, db) as (config, database), database.read() as connection:
         yield config, connection
         if not (health := _read_health(connection, config)).is_ready:
             print(f"warning: the books may be incomplete: {printable(health.problems[0])}", file=sys.stderr)
         if day and (end := config.booking.trade_dates.find_period(day.date())[1]) > time.time_ns():
             print(f"warning: trade date {day.date()} lasts until {format_time(end)}", file=sys.stderr)
+
+
+def _check_day(day: datetime | None) -> None:
+    from ordinal.dropcopy.trade_dates import FIRST_DATE, LAST_DATE
+
+    if day and not FIRST_DATE <= day.date() <= LAST_DATE:
+        raise UsageError(f"--day: {day.date()} is not allowed; allowed: {FIRST_DATE} to {LAST_DATE}")
 
 
 def _print_totals(columns: Sequence[str], rows: Sequence[Mapping[str, Any]], as_json: bool, as_csv: bool) -> None:

@@ -166,3 +166,37 @@ async def test_the_trade_file_separates_function_fees_from_rate_fees(tmp_path: P
         "bust sell 70 -0.70 0.70 0",
     ]
     assert read_columns(export_trades(venue, "BOLT"), "function_fee") == ["0.00", "2.00", "1.60", "1.40", "1.40"]
+
+
+async def test_late_drop_copy_of_two_members_gets_right_books_from_their_trade_files(tmp_path: Path) -> None:
+    with (
+        running_venue(tmp_path / "data", write_config(tmp_path)) as venue,
+        Deployment(tmp_path, CONFIG.read_text().replace("ACME-DC", "LATE-DC"), None, venue.drop_copy_port) as books,
+    ):
+        acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+
+        async def trade(quantity: int) -> None:
+            await acme.order(f"S{quantity}", f"sell {quantity} ALFA 10")
+            await acme.until("|150=0|")
+            await bolt.order(f"B{quantity}", f"buy {quantity} ALFA 10")
+            await bolt.until("|150=F|")
+
+        await trade(2)
+        session = "session", "add", "LATE-DC", "--participant", "ACME", "--purpose", "drop_copy"
+        keys = "--set", "feed_heartbeat_s=1", "--set", 'scope_participants=["ACME","BOLT"]'
+        venue.output("admin", *session, *keys, stdin="demo\n")
+        await trade(500)
+        acme.close()
+        bolt.close()
+        books.start()
+        books.wait_for(lambda: "BEFORE_SCOPE: 2 trade reports of ACME, BOLT until" in str(books.health()))
+        assert books.http_statuses() == [503, 503]
+        hole = str(books.health()["holes"][0]["id"])
+        for member, exit_code in ("ACME", 1), ("BOLT", 0):
+            options = "--member", member, "--hole", hole, "--by", "ann"
+            books.command("reconcile", str(export_trades(venue, member)), *options, exit_code=exit_code)
+        books.wait_until_healthy()
+        assert [(it["account"], it["quantity"], it["fees"]) for it in books.positions()] == [
+            ("ACME", "-502", "-5.02"),
+            ("BOLT", "502", "20.08"),
+        ]

@@ -51,6 +51,8 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
         "2 booked, 0 matched, 0 in conflict, 0 not in the file\nresolved hole 1\n",
         "",
     )
+    code, out, _ = command("reconcile", csv, "--day", "2026-01-05", "--json")
+    assert (code, json.loads(out)["period"]) == (0, {"start": 1_767_571_200 * 10**9, "end": 1_767_657_600 * 10**9})
     code, out, err = command("positions", "--json")
     assert (code, json.loads(out)) == (
         0,
