@@ -744,6 +744,22 @@ tests:
           - {labels: '{alertname="OrdinalIngesterGateClosed"}', value: 1}
           - {labels: '{alertname="OrdinalIngesterFault"}', value: 1}
 
+  - name: a consumer of the change feed alerts if it stays behind
+    interval: 1m
+    input_series:
+      - series: 'ordinal_dropcopy_feed_lag_seconds{job="dropcopy",instance="i",consumer="dead"}'
+        values: '290+60x3'
+      - series: 'ordinal_dropcopy_feed_lag_seconds{job="dropcopy",instance="i",consumer="new"}'
+        values: '0 9000 0 0'
+    alert_rule_test:
+      - alertname: OrdinalFeedConsumerBehind
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: dropcopy, instance: i, consumer: dead, severity: warning}
+            exp_annotations:
+              summary: "The consumer dead of the ingester at i is over five minutes behind the books."
+              runbook: docs/venue/monitoring.md#ordinalfeedconsumerbehind
+
   - name: a fault names its cause, and not its consequence
     interval: 1m
     input_series:

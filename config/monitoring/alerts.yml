@@ -326,3 +326,12 @@ groups:
         annotations:
           summary: "The check {{ $labels.check }} of the ingester at {{ $labels.instance }} reports {{ $labels.code }}."
           runbook: docs/venue/monitoring.md#ordinalingesterfault
+
+      # A quiet feed has no lag, so this needs no trading hours.
+      - alert: OrdinalFeedConsumerBehind
+        expr: ordinal_dropcopy_feed_lag_seconds > 300
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer {{ $labels.consumer }} of the ingester at {{ $labels.instance }} is over five minutes behind the books."
+          runbook: docs/venue/monitoring.md#ordinalfeedconsumerbehind

@@ -407,6 +407,7 @@ def check_rules(prometheus: Prometheus) -> None:
     # Nor does it have a contract (tests/ordinal/admin/test_authority.py).
     absent = {"ordinal_audit_difference", "ordinal_server_store_fault", "ordinal_unpaid_result"}
     absent.add("ordinal_band_blocked_participants")  # no band blocks its trading (test_causes.py)
+    absent.add("ordinal_dropcopy_feed_lag_seconds")  # its member has no consumer (test_change_feed.py)
     selectors = {it for rule in rules for it in re.findall(r"(?<!:)\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
     for selector in selectors - absent:
         prometheus.wait_for_data(f"last_over_time({selector}[1h])")
