@@ -1,4 +1,4 @@
-"""Writes the change feed, which members' consumers read through the view `book_changes` (docs/drop-copy/consumers.md).
+"""Writes the change feed, which members read through the view `dropcopy_changes` (docs/drop-copy/consumers.md).
 
 A row only points into the fill journal, so it adds little to a booked fill. Every writer excludes the role `trades`, so
 positions commit in order, and a reader never finds a gap that a slower transaction fills later.
@@ -16,7 +16,7 @@ from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.change_feed import read_last_position
 from ordinal.dropcopy.database.schema import change_feed
 
-get_details = attrgetter("transact_time", "fee", "order_id", "trade_id", "liquidity")
+get_details = attrgetter("transact_time", "fee", "order_id", "trade_id", "liquidity", "client_order_id", "client", "trader")
 """Returns the values that consumers see, and that can change without an amendment."""
 
 Change = tuple[Literal["fill", "correction", "bust", "update", "settlement"], int, int | None]

@@ -63,13 +63,10 @@ def find_needed_message(connection: Connection) -> tuple[int, str] | None:
     slowest = max(read_feed_consumers(connection, 0), key=lambda consumer: consumer.lag, default=None)
     if slowest is None:
         return None
-    version, fill, bust = (fill_journal.alias() for _ in range(3))
     unread = (
-        select(*(func.min(entry.c.log_position) for entry in (version, fill, bust)))
-        .join_from(change_feed, version, version.c.id == _FEED.entry_id)
-        .outerjoin(fill, fill.c.id == version.c.fill_id)
-        .outerjoin(bust, bust.c.id == _FEED.bust_id)
+        select(func.min(_ENTRY.log_position))
+        .join_from(change_feed, fill_journal, _ENTRY.id == func.coalesce(_FEED.bust_id, _FEED.entry_id))
         .where(_FEED.position > read_last_position(connection) - slowest.lag)
     )
-    positions = [position for position in connection.execute(unread).one() if position]
-    return (min(positions), slowest.name) if positions else None
+    position = connection.scalar(unread)
+    return (position, slowest.name) if position else None

@@ -370,7 +370,7 @@ change_feed = Table(
 
 # How far members' consumers have read the change feed. They write these rows themselves, so health never reads them.
 feed_consumers = Table(
-    "feed_consumers",
+    "dropcopy_consumers",
     metadata,
     Column("name", Text, primary_key=True),
     Column("watermark", BigInteger, nullable=False),

@@ -17,7 +17,8 @@ from ordinal.dropcopy.errors import IngestionError, InvalidInputError, RoleLockE
 from ordinal.dropcopy.health import IngestionHealth
 from tests.kit.ports import free_port
 from tests.kit.site_checks import assert_site_is_protected
-from tests.ordinal.dropcopy.rig import make_config
+from tests.ordinal.dropcopy.booking.books import fill
+from tests.ordinal.dropcopy.rig import append, make_config
 
 
 async def report_live_source(lock, stop):
@@ -84,6 +85,20 @@ async def test_the_gate_is_closed_while_the_database_hangs(postgres):
         with closing(Database(url)) as database, database.write() as connection:
             connection.execute(text("LOCK TABLE source"))
             assert await expect("/order-gate", "did not answer") == 503
+
+
+async def test_a_members_consumer_has_a_lag_but_cannot_close_the_gate(database, database_url):
+    append(database, fill("E1", extra="37="))
+    with database.write() as connection:
+        connection.execute(text("INSERT INTO dropcopy_consumers VALUES ('trades', 0)"))
+    async with running(database_url) as expect:
+        assert await expect("/metrics", 'ordinal_dropcopy_feed_lag_changes{consumer="trades"} 1.0') == 200
+        assert await expect("/metrics", 'ordinal_dropcopy_feed_lag_seconds{consumer="trades"}') == 200
+        assert await expect("/health/ready", '"status": "ok"') == 200
+        if not database.file:
+            with database.write() as connection:
+                connection.execute(text("LOCK TABLE dropcopy_consumers"))
+                assert await expect("/metrics", "ordinal_dropcopy_ready 1.0") == 200
 
 
 class HealthyProbe:
