@@ -16,7 +16,9 @@ from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.change_feed import read_last_position
 from ordinal.dropcopy.database.schema import change_feed
 
-get_details = attrgetter("transact_time", "fee", "order_id", "trade_id", "liquidity", "client_order_id", "client", "trader")
+get_details = attrgetter(
+    "transact_time", "fee", "order_id", "trade_id", "liquidity", "client_order_id", "client", "trader"
+)
 """Returns the values that consumers see, and that can change without an amendment."""
 
 Change = tuple[Literal["fill", "correction", "bust", "update", "settlement"], int, int | None]

@@ -3,11 +3,13 @@
 import json
 from collections.abc import Iterable
 from datetime import date, time, timedelta
+from time import time_ns
 from zoneinfo import ZoneInfo
 
 from sqlalchemy import ColumnElement, Connection, func, select, update
 
 from ordinal.dropcopy.booking.entry import JournalEntry, decode_time, encode_time
+from ordinal.dropcopy.database.change_feed import announce_rebuild
 from ordinal.dropcopy.database.schema import booking_settings, fill_journal
 from ordinal.dropcopy.trade_dates import UTC_DATES, TradeDates
 
@@ -42,7 +44,7 @@ def is_on_date(stored: TradeDates, dates: TradeDates, day: date) -> ColumnElemen
 
 
 def redate_journal(connection: Connection, dates: TradeDates) -> None:
-    """Date all entries by a new rule, before that is stored."""
+    """Date all entries by a new rule, before that is stored. Members' consumers get the books again if any moves."""
     if (stored := read_stored_dates(connection)) == dates:
         return
     days: set[date] = set()
@@ -53,9 +55,12 @@ def redate_journal(connection: Connection, dates: TradeDates) -> None:
         first, last = dates.find_date(start), dates.find_date(end - 1)
         days.update(first + timedelta(offset) for offset in range((last - first).days + 1))
         text = connection.scalar(first_date.where(_ENTRY.trade_date > text))
+    moved = 0
     for day in sorted(days):
         has_moved = is_on_date(stored, dates, day) & (_ENTRY.trade_date != day.isoformat())
-        connection.execute(update(fill_journal).where(has_moved).values(trade_date=day.isoformat()))
+        moved += connection.execute(update(fill_journal).where(has_moved).values(trade_date=day.isoformat())).rowcount
+    if moved:
+        announce_rebuild(connection, time_ns())
 
 
 def _find_keys(dates: TradeDates, day: date) -> tuple[bytes, bytes]:

@@ -54,18 +54,47 @@ _STANDING = """(
 )"""
 
 
-def _select_fills(sql: _Dialect) -> str:
+# Each row of the change feed, with the columns of _STANDING for the version of the fill that it names.
+_CHANGED = """(
+    SELECT x.position, x.change, x.booked_at, b.exec_id AS busted_by, b.transact_time AS busted_at,
+        CASE WHEN b.id IS NULL THEN v.log_position ELSE b.log_position END AS log_position,
+        f.id, coalesce(f.trade_date, s.trade_date) AS trade_date,
+        coalesce(f.transact_time, s.transact_time) AS transact_time, coalesce(f.exec_id, s.exec_id) AS exec_id,
+        v.symbol, f.side, f.liquidity, f.multiplier, f.order_id, f.client_order_id, f.trade_id, f.client, f.trader,
+        nullif(v.account, '') AS account, CASE WHEN s.id IS NULL THEN v.quantity END AS quantity, v.price,
+        CASE WHEN s.id IS NULL THEN v.fee END AS fee,
+        CASE WHEN v.action = 'correction' THEN v.exec_id END AS corrected_by,
+        CASE WHEN v.action = 'correction' THEN v.transact_time END AS corrected_at
+    FROM change_feed x
+    LEFT JOIN fill_journal v ON v.id = x.entry_id
+    LEFT JOIN fill_journal f ON f.id = coalesce(v.fill_id, v.id) AND x.change <> 'settlement'
+    LEFT JOIN fill_journal s ON s.id = x.entry_id AND x.change = 'settlement'
+    LEFT JOIN fill_journal b ON b.id = x.bust_id
+)"""
+
+
+def _list_fill_columns(sql: _Dialect) -> str:
     quantity, has_several_fees = sql.number.format("quantity"), "replace(fee, ' + ', '') <> fee"
     return f"""
-        SELECT trade_date, {sql.time.format("transact_time")} AS transact_time, exec_id, account, symbol, side,
+            trade_date, {sql.time.format("transact_time")} AS transact_time, exec_id, account, symbol, side,
             {quantity} AS quantity, CASE side WHEN 'buy' THEN {quantity} ELSE -{quantity} END AS signed_quantity,
             {sql.number.format("price")} AS price, {sql.number.format("multiplier")} AS multiplier,
             CASE WHEN {has_several_fees} THEN NULL ELSE {sql.amount.format("fee")} END AS fee,
             CASE WHEN {has_several_fees} THEN 'several' ELSE nullif({sql.currency.format("fee")}, '') END
                 AS fee_currency,
             nullif(liquidity, '') AS liquidity, order_id, client_order_id AS cl_ord_id, trade_id, client, trader,
-            corrected_by, {sql.time.format("corrected_at")} AS corrected_at
-        FROM {_STANDING} fill"""
+            corrected_by, {sql.time.format("corrected_at")} AS corrected_at"""
+
+
+def _select_fills(sql: _Dialect) -> str:
+    return f"SELECT {_list_fill_columns(sql)} FROM {_STANDING} fill"
+
+
+def _select_changes(sql: _Dialect) -> str:
+    return f"""
+        SELECT position, change, {sql.time.format("booked_at")} AS booked_at, log_position, id AS fill_id, busted_by,
+            {sql.time.format("busted_at")} AS busted_at, fill.fee AS fees, {_list_fill_columns(sql)}
+        FROM {_CHANGED} fill"""
 
 
 def _select_fees(sql: _Dialect) -> str:
@@ -124,6 +153,7 @@ VIEWS = {
     "dropcopy_fees": _select_fees,
     "dropcopy_positions": _select_positions,
     "dropcopy_trades": _select_trades,
+    "dropcopy_changes": _select_changes,
 }
 
 

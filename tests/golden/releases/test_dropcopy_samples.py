@@ -206,6 +206,14 @@ def test_its_views_have_its_books(ingester: Ingester) -> None:
     ]
 
 
+def test_its_change_feed_begins_with_its_books(ingester: Ingester) -> None:
+    columns = "exec_id, trade_date, account, signed_quantity, price, fee, corrected_by"
+    fills = query(ingester.url, f"SELECT {columns} FROM dropcopy_fills")
+    changes = query(ingester.url, f"SELECT position, change, {columns} FROM dropcopy_changes ORDER BY position")
+    assert [row[:2] for row in changes] == [(position, "fill") for position in range(1, 211)]
+    assert {row[2:] for row in changes} == set(fills)
+
+
 def test_it_has_its_decisions_and_protects_them(ingester: Ingester) -> None:
     resolved = "SELECT holes.kind, resolutions.kind, who FROM holes JOIN resolutions ON hole_id = holes.id"
     assert query(ingester.url, resolved) == [("gap_fill", "reconciled", "ann")]

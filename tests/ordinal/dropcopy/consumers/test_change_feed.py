@@ -84,7 +84,7 @@ def test_a_row_has_the_columns_of_the_fills_view(database):
 def test_a_hole_stops_the_feed_and_a_late_report_only_adds_details(database, tmp_path):
     books, path = Books(database), tmp_path / "clearing.csv"
     hole = add_hole(database, 2)
-    assert books.consume(fill("E1"), fill("E3"), fill("E2", extra="12=3|11=A"), SETTLED) == (1, "HOLE")
+    assert books.consume(fill("E1", 1), fill("E3"), fill("E2", extra="12=3|11=A"), SETTLED) == (1, "HOLE")
     assert read_feed(database) == ["1 fill E1"]
     path.write_text(
         "exec_id,transact_time,account,symbol,side,quantity,price,action\n"
