@@ -124,6 +124,24 @@ def test_status_gives_a_command_to_paste_for_each_stop(database, database_url, c
     assert json.loads(command("prune", "--keep-days", 0, "--json")[1])["limited_by"] == "the newest row"
 
 
+def test_status_lists_the_members_consumers(database, command):
+    with database.write() as connection:
+        connection.exec_driver_sql("INSERT INTO dropcopy_consumers VALUES ('risk', 0)")
+    assert command("status")[1].lower().split()[-8:] == [
+        "feed_consumer",
+        "watermark",
+        "lag",
+        "lag_s",
+        "risk",
+        "0",
+        "0",
+        "0",
+    ]
+    assert json.loads(command("status", "--json")[1])["feed_consumers"] == [
+        {"name": "risk", "watermark": 0, "lag": 0, "lag_s": 0}
+    ]
+
+
 def test_a_bust_of_an_unknown_fill_fails_health(database, command):
     append(database, b"35=8|17=B|19=A|150=H|55=X|54=1|32=0|31=0|60=20260105-11:00:00|".replace(b"|", b"\x01"))
     drain(database, TradeConsumer(make_config()))
