@@ -123,18 +123,18 @@ class Database:
             return
         if version in MIGRATIONS:
             self._check_source(connection, identity)
-            self._exclude_roles(stack, connection)
         with refuse_conflicts(connection, self.name, is_new=not version):
             if version == "0002":
                 claim_tables_of_0002(connection, self.name)
-            if version:
+            if version in MIGRATIONS:
+                self._exclude_roles(stack, connection)
                 migrate(connection, version)
-                return
-            if not self.file:
-                check_encoding(connection)
-                self._check_not_left_behind(connection, identity)
-            create_tables(connection)
-            connection.execute(insert(source).values(identity=identity))
+            elif not version:
+                if not self.file:
+                    check_encoding(connection)
+                    self._check_not_left_behind(connection, identity)
+                create_tables(connection)
+                connection.execute(insert(source).values(identity=identity))
 
     def _check_not_left_behind(self, connection: Connection, identity: str) -> None:
         """Refuse to start empty books if only PGOPTIONS leads away from the present ones. Release 2.0 ignored it."""

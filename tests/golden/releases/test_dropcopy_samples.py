@@ -172,6 +172,44 @@ def test_its_fills_get_the_labels_that_the_log_still_has(stored: tuple[Path, str
     ]
 
 
+def execute(url: str, *statements: str) -> None:
+    with closing(Database(url)) as database, database.write() as connection:
+        for statement in statements:
+            connection.exec_driver_sql(statement)
+
+
+def test_a_members_table_loses_the_triggers_that_it_was_given(stored: tuple[Path, str]) -> None:
+    directory, url = stored
+    # Release 2.0 left a member's table in place of ours, with our triggers on it.
+    execute(url, "ALTER TABLE confirmations RENAME COLUMN who TO broker")
+    with pytest.raises(InvalidInputError, match=r"the table confirmations in \S+ is not the ingester's.*; rename it"):
+        Ingester(directory, url)
+    execute(url, "UPDATE confirmations SET broker = 'eve'", "ALTER TABLE confirmations RENAME TO mine")
+
+    test_it_has_its_books(Ingester(directory, url))
+    assert query(url, "SELECT broker FROM mine") == [("eve",)]
+    execute(url, "DELETE FROM mine", "INSERT INTO confirmations (who, why, confirmed_at) VALUES ('ann', 'quiet', 1)")
+    for table in ("confirmations", "resolutions"):
+        with pytest.raises(exc.IntegrityError, match=f"DELETE is forbidden on {table}"):
+            execute(url, f"DELETE FROM {table}")
+
+
+def test_its_migration_takes_no_name_of_the_members(stored: tuple[Path, str]) -> None:
+    directory, url = stored
+    execute(url, "CREATE TABLE mine (day TEXT)")
+    for kind, name, definition in (
+        ("TABLE", "feed_consumers", "(name TEXT)"),
+        ("VIEW", "dropcopy_fills", "AS SELECT * FROM mine"),
+        ("INDEX", "fill_dates", "ON mine (day)"),
+    ):
+        execute(url, f"CREATE {kind} {name} {definition}")
+        before = describe_schema(url)
+        with pytest.raises(InvalidInputError, match=rf"a name that the ingester needs: .*{name}.*; rename yours"):
+            Ingester(directory, url)
+        assert describe_schema(url) == before
+        execute(url, f"DROP {kind} {name}")
+
+
 def test_it_has_its_books(ingester: Ingester) -> None:
     assert list_gold_fills(ingester) == [
         "1B fill DESK buy 2 100 1.5 paired",

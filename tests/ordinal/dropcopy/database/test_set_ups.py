@@ -28,7 +28,7 @@ def book_a_fill(database):
     database.create(IDENTITY)
     append(database, FILL)
     assert drain(database, TradeConsumer(make_config(profile={"name": "generic"}))) == (1, None)
-    assert ask(database, "SELECT account FROM net_positions") == ["Zürich"]
+    assert ask(database, "SELECT account FROM dropcopy_fills") == ["Zürich"]
 
 
 def create_database(postgres, name, options=""):
