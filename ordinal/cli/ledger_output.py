@@ -27,7 +27,7 @@ _NUMBERS = {
     "code",
 }
 _NUMBERS |= {"net_deposits", "quantity", "price", "rank", "equity", "pnl", "unpriced"}
-_NUMBERS |= {"average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
+_NUMBERS |= {"average_price", "realized_pnl", "fills", "fee", "fees", "age_s", "watermark", "lag"}
 _NUMBERS |= {"open_quantity", "next_in", "next_out", "tick", "lot", "largest_order"}
 
 
