@@ -6,6 +6,7 @@ from copy import copy
 from operator import attrgetter
 
 import msgspec
+from msgspec.structs import astuple
 from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete, func, select, text, update
 
 from exchange.runtime.remedies import format_command
@@ -26,7 +27,8 @@ _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
 
 _COLUMNS = fill_journal.c
 _LONGEST_GENERATION_NS = 8 * DAY_NS
-_get_row = attrgetter(*_COLUMNS.keys())
+_STORED = slice(len(_COLUMNS))
+"""The fields of an entry that are columns."""
 _get_effect = attrgetter("status", "account", "sort_key", "quantity", "price", "multiplier", "fee")
 
 
@@ -210,7 +212,7 @@ class Journal:
         updates = defaultdict(list)
         for before in self._before_edit.values():
             entry = self._by_id[before.id]
-            columns = zip(_COLUMNS.keys(), _get_row(before), _get_row(entry), strict=True)
+            columns = zip(_COLUMNS.keys(), astuple(before)[_STORED], astuple(entry)[_STORED], strict=True)
             if values := {name: new for name, old, new in columns if old != new}:
                 updates[tuple(values)].append({"entry": entry.id, **values})
             if _get_effect(before) != _get_effect(entry):
@@ -218,7 +220,7 @@ class Journal:
         for rows in updates.values():
             self._connection.execute(update(fill_journal).where(_COLUMNS.id == bindparam("entry")), rows)
         # Insert after the updates, because a new entry may need a key that `_release_keys` has freed.
-        insert_rows(self._connection, fill_journal, list(map(_get_row, self._added)))
+        insert_rows(self._connection, fill_journal, [astuple(entry)[_STORED] for entry in self._added])
         update_positions(self._connection, (entry for entry in changes if entry.status == "booked"), self._rules)
         self.orders.flush()
         self.contracts.flush()
