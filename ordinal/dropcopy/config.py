@@ -5,7 +5,8 @@ import os
 import re
 import ssl
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -24,6 +25,7 @@ from pydantic import (
     PositiveInt,
     ValidationError,
     ValidationInfo,
+    WrapValidator,
     model_validator,
 )
 
@@ -74,13 +76,14 @@ _SQLITE = "sqlite:///"
 _RELATIVE_SQLITE = re.compile(f"{_SQLITE}(?!:memory:)[^/?]")
 
 
-def _check_local(time: dt.time) -> dt.time:
-    if time.tzinfo:
-        raise ValueError('expected a local time such as "16:00"')
-    return time
+def _parse_local_time(value: object, parse: Callable[[object], dt.time]) -> dt.time:
+    with suppress(ValidationError):
+        if not (time := parse(value)).tzinfo:
+            return time
+    raise ValueError('expected a local time such as "16:00", from "00:00" to "23:59"')
 
 
-LocalTime = Annotated[dt.time, AfterValidator(_check_local)]
+LocalTime = Annotated[dt.time, WrapValidator(_parse_local_time)]
 
 
 class ResetCalendar(BaseModel):

@@ -117,7 +117,7 @@ async def test_two_trade_dates_with_a_late_bust_and_correction(tmp_path: Path, p
         (str(first), "C", "0.33", True),
         (str(second), "D", "0.24", False),
     ]
-    assert booked[1]["transact_time"] == exported[2]["transact_time"]
+    assert booked[1]["transact_time"][:26] == exported[2]["transact_time"][:26]  # FIX has microseconds
     reports = [tmp_path / f"{name}-{day}.csv" for name in ("positions", "pnl") for day in (first, second)]
     assert [" ".join(row.values()) for row in read_rows(*reports)] == [
         "ACME ALFA 70 10 30 1.33 USD",
