@@ -33,14 +33,14 @@ def backfill_journal(connection: Connection) -> None:
         after = page[-1].id
 
 
-def _read_labels(entry: Row[Any]) -> dict[str, str | None]:
+def _read_labels(entry: Row[*tuple[Any, ...]]) -> dict[str, str | None]:
     fields = _select_side(entry) if entry.action == "fill" and entry.raw else []
     client, trader = read_parties(fields)
     cl_ord_id = "\x01".join(value for tag, value in fields if tag == Tag.CL_ORD_ID)
     return {"client_order_id": read_label(cl_ord_id), "client": client, "trader": trader}
 
 
-def _select_side(entry: Row[Any]) -> list[tuple[bytes, str]]:
+def _select_side(entry: Row[*tuple[Any, ...]]) -> list[tuple[bytes, str]]:
     """Return the fields of the entry's message, or only those of its side if the message has several."""
     parts = (field.partition(b"=") for field in entry.raw.split(b"\x01"))
     fields = [(tag, value.decode("latin-1")) for tag, _, value in parts]
