@@ -198,7 +198,7 @@ def test_its_migration_takes_no_name_of_the_members(stored: tuple[Path, str]) ->
     directory, url = stored
     execute(url, "CREATE TABLE mine (day TEXT)")
     for kind, name, definition in (
-        ("TABLE", "feed_consumers", "(name TEXT)"),
+        ("TABLE", "dropcopy_consumers", "(name TEXT)"),
         ("VIEW", "dropcopy_fills", "AS SELECT * FROM mine"),
         ("INDEX", "fill_dates", "ON mine (day)"),
     ):
