@@ -5,7 +5,7 @@ report lacked, and a bust or correction that arrives before its fill waits as `p
 terms report, amendment and dependent.
 """
 
-from decimal import Decimal, localcontext
+from decimal import Decimal, getcontext, localcontext
 
 from msgspec.structs import replace
 
@@ -47,28 +47,30 @@ class Bookkeeper:
 
     def book(self, report: JournalEntry, received_at: UtcNs) -> bool:
         """Book a report, and return False if it is a duplicate. Raise BookingError if it contradicts the journal."""
-        with localcontext(EXACT):
-            if group := report.group:
-                entries = self._choose_entries(replace(report, group=None), group)
-                results = [self.book(replace(it, log_position=report.log_position), received_at) for it in entries]
-                return any(results)
-            if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
-                # This status follows the fills of a FillsGrp. An amendment that names their report can be applied now.
-                if report.ref_exec_id:
-                    self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
-                self._orders.add_status(report, report.quantity)
-                return True
-            if report.member and report.account:
-                report.account = self._journal.accounts.find(report.member, report.account)
-            identity = self._rules.identify(report)
-            if known := self._journal.by_identity.get(identity):
-                self._merge_duplicate(known, report, received_at)
-                return False
-            if self._is_booked_in_other_form(report):
-                return False
-            _, report.generation, _, _ = identity
-            self._add(report, received_at)
+        if getcontext().prec != EXACT.prec:  # entering a context is slow, so the trade consumer does it once per page
+            with localcontext(EXACT):
+                return self.book(report, received_at)
+        if group := report.group:
+            entries = self._choose_entries(replace(report, group=None), group)
+            results = [self.book(replace(it, log_position=report.log_position), received_at) for it in entries]
+            return any(results)
+        if (report.action == "status" or report.may_repeat_fill) and not self._is_new_fill(report):
+            # This status follows the fills of a FillsGrp. An amendment that names their report can be applied now.
+            if report.ref_exec_id:
+                self._attach(self._journal.by_ref_exec_id.get(report.ref_exec_id, []))
+            self._orders.add_status(report, report.quantity)
             return True
+        if report.member and report.account:
+            report.account = self._journal.accounts.find(report.member, report.account)
+        identity = self._rules.identify(report)
+        if known := self._journal.by_identity.get(identity):
+            self._merge_duplicate(known, report, received_at)
+            return False
+        if self._is_booked_in_other_form(report):
+            return False
+        _, report.generation, _, _ = identity
+        self._add(report, received_at)
+        return True
 
     def _choose_entries(self, report: JournalEntry, group: FillGroup) -> list[JournalEntry]:
         """Return the entries to book for a report with a FillsGrp: its listed fills, or the report as a whole."""

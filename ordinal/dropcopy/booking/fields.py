@@ -35,7 +35,7 @@ class Fields(dict[bytes, str]):
     __slots__ = ("all_tags", "all_values")
 
     def __init__(self, tags: list[bytes], values: list[str]) -> None:
-        super().__init__(zip(tags, values, strict=True))
+        dict.__init__(self, zip(tags, values))  # noqa: B905 - the keyword would slow every message
         self.all_tags, self.all_values = tags, values
         if len(self) < len(tags):
             by_tag: dict[bytes, list[str]] = {}

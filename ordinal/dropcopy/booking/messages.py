@@ -130,16 +130,16 @@ class MessageReader:
         if not _is_status_answer(fields):
             action = parse_choice("ExecTransType(20)", trans_type, _AMENDMENTS)
             action = action or parse_choice("ExecType(150)", exec_type, _EXEC_TYPES)
-        fills = self._read_fill_group(fields)
+        fills = self._read_fill_group(fields) if Tag.NO_FILLS in fields or Tag.FILL_QTY in fields else None
         if fills and (report := self._read_grouped_report(action, fields, fills)):
             return [report]
         return self._read_without_group(action, fields)
 
     def _read_without_group(self, action: Action | None, fields: Fields) -> list[JournalEntry]:
-        if _is_status_answer(fields):
-            return self._read_status_report(fields)
         if action:
             return [self._build_entry(action, fields.get(Tag.EXEC_ID), fields.get(Tag.EXEC_REF_ID), fields, fields)]
+        if _is_status_answer(fields):
+            return self._read_status_report(fields)
         if parse_amount("LastQty(32)", fields.get(Tag.LAST_QTY) or "0"):
             problem = f"expected 0, because ExecType {fields[Tag.EXEC_TYPE]} is not a trade"
             raise build_error("LastQty(32)", fields[Tag.LAST_QTY], problem)
@@ -353,15 +353,11 @@ class MessageReader:
         quantity and a price to use instead of LastQty(32) and LastPx(31).
         """
         multileg = self._read_multileg(fields, side)
-        entry = JournalEntry(
-            action=action,
-            exec_id=parse_text("ExecID(17)", exec_id),
-            side=parse_choice("Side(54)", side.get(Tag.SIDE), _SPREAD_SIDES if multileg == "summary" else SIDES),
-            liquidity=_read_liquidity(side),
-            account=self._find_account(side),
-            symbol=self._read_symbol(fields),
-            multileg=multileg,
-        )
+        exec_id = parse_text("ExecID(17)", exec_id)
+        direction = parse_choice("Side(54)", side.get(Tag.SIDE), _SPREAD_SIDES if multileg == "summary" else SIDES)
+        liquidity, account, symbol = _read_liquidity(side), self._find_account(side), self._read_symbol(fields)
+        entry = JournalEntry(action, exec_id, direction, liquidity, account, symbol)
+        entry.multileg = multileg
         if self._names_members:  # the ApplID, such as sym-1/ACME, has another tag in each dialect
             stream = fields.get(Tag.HOP_COMP_ID) or fields.get(Tag.APPL_ID) or fields.get(Tag.ON_BEHALF_OF_SUB_ID, "")
             entry.member = stream.partition("/")[2]
@@ -402,6 +398,8 @@ class MessageReader:
     def _read_multileg(self, fields: Fields, side: Fields) -> Multileg | None:
         reported = fields.get(Tag.MULTI_LEG_REPORTING_TYPE)
         value = side.get(Tag.SIDE_MULTI_LEG_REPORTING_TYPE) or reported
+        if value is None and not self._profile.legs_reported:
+            return None
         multileg = parse_choice("MultiLegReportingType(442)", value, _MULTILEG)
         if reported is None and fields.get(Tag.SECURITY_TYPE) == "MLEG" and self._profile.legs_reported:
             return multileg or "summary"

@@ -2,12 +2,13 @@
 
 import logging
 from collections.abc import Sequence
+from decimal import localcontext
 
 from sqlalchemy import Connection, select
 
 from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
-from ordinal.dropcopy.booking.entry import BookingError
+from ordinal.dropcopy.booking.entry import EXACT, BookingError
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -51,9 +52,10 @@ class TradeConsumer:
             journal.load_related([report for _, report in reports])
             bookkeeper = Bookkeeper(journal, self._rules)
             duplicates = 0
-            for row, report in reports:
-                if not bookkeeper.book(report, row.received_at):
-                    duplicates += 1
+            with localcontext(EXACT):
+                for row, report in reports:
+                    if not bookkeeper.book(report, row.received_at):
+                        duplicates += 1
         except BookingError as error:
             raise ConsumerStopError(row.position, error.code, reason_of(error)) from None
         try:

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Callable, Collection, Sequence
-from itertools import chain
 from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, Table, any_, func, select
@@ -46,21 +45,30 @@ def _transpose(table: Table, rows: Sequence[Sequence[Any]]) -> _Columns:
 
 def _insert_columns(connection: Connection, table: Table, columns: _Columns) -> None:
     names = ", ".join(f'"{name}"' for name in columns)
-    rows = list(zip(*columns.values(), strict=True))
     if connection.dialect.name == "sqlite":
         statement, markers = f"INSERT INTO {table.name} ({names}) VALUES ", f"({', '.join('?' * len(columns))})"
         # Insert either _STATEMENT_ROWS rows or one row per statement, so that the driver need only cache two
         # statements.
-        whole = len(rows) - len(rows) % _STATEMENT_ROWS
-        if batches := [tuple(chain(*rows[at : at + _STATEMENT_ROWS])) for at in range(0, whole, _STATEMENT_ROWS)]:
+        values, width = _interleave(list(columns.values())), len(columns)
+        size = width * _STATEMENT_ROWS
+        whole = len(values) - len(values) % size
+        if batches := [values[at : at + size] for at in range(0, whole, size)]:
             connection.exec_driver_sql(statement + ", ".join([markers] * _STATEMENT_ROWS), batches)
-        if rest := rows[whole:]:
+        if rest := [values[at : at + width] for at in range(whole, len(values), width)]:
             connection.exec_driver_sql(statement + markers, rest)
         return
     driver: Any = connection.connection.driver_connection
     with driver.cursor() as cursor, cursor.copy(f"COPY {table.name} ({names}) FROM STDIN") as copy:
-        for row in rows:
+        for row in zip(*columns.values(), strict=True):
             copy.write_row(row)
+
+
+def _interleave(columns: list[Sequence[Any]]) -> tuple[Any, ...]:
+    """Return the values row by row, without building the rows."""
+    values: list[Any] = [None] * (len(columns) * len(columns[0]))
+    for index, column in enumerate(columns):
+        values[index :: len(columns)] = column
+    return tuple(values)
 
 
 def is_among(connection: Connection, column: ColumnElement[str], values: Collection[str]) -> ColumnElement[bool]:
