@@ -4,8 +4,6 @@ from collections.abc import Iterable
 
 from gateway.fix.dictionary.tags import Tag
 
-CLIENT_ID = b"109"
-"""ClientID, which FIX 4.2 has in place of Parties(453)."""
 _CLIENT_ROLE = "3"
 _TRADER_ROLES = ("12", "11", "36")  # PartyRole(452): executing, order origination and entering trader
 
@@ -24,7 +22,7 @@ def read_parties(fields: Iterable[tuple[bytes, str]]) -> tuple[str | None, str |
             party = value
         elif tag == Tag.PARTY_ROLE:
             by_role.setdefault(value, party)
-        elif tag == CLIENT_ID:
+        elif tag == Tag.CLIENT_ID:  # FIX 4.2 has no Parties(453)
             client_id = value
     trader = next((by_role[role] for role in _TRADER_ROLES if role in by_role), None)
     return read_label(by_role.get(_CLIENT_ROLE, client_id)), read_label(trader)

@@ -121,6 +121,7 @@ class Tag:
     CXL_REJ_REASON: Final = b"102"
     ORD_REJ_REASON: Final = b"103"
     HEART_BT_INT: Final = b"108"
+    CLIENT_ID: Final = b"109"
     MIN_QTY: Final = b"110"
     MAX_FLOOR: Final = b"111"
     TEST_REQ_ID: Final = b"112"

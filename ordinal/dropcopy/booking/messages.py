@@ -44,7 +44,7 @@ from ordinal.dropcopy.booking.fill_groups import (
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import CONTRACT_SETTLED, SETTLEMENT_TEXT
 from ordinal.dropcopy.database.schema import Fees, format_amount
-from ordinal.dropcopy.labels import CLIENT_ID, read_label, read_parties
+from ordinal.dropcopy.labels import read_label, read_parties
 
 _Actions = dict[str, Action | None]
 
@@ -372,7 +372,7 @@ class MessageReader:
                 entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get(Tag.TRADE_REPORT_ID, action))
             return entry
         entry.client_order_id = read_label(side.get(Tag.CL_ORD_ID))
-        if Tag.PARTY_ID in side or CLIENT_ID in side:
+        if Tag.PARTY_ID in side or Tag.CLIENT_ID in side:
             entry.client, entry.trader = read_parties(zip(side.all_tags, side.all_values, strict=True))
         if not entry.account:
             self._check_default_account(side)

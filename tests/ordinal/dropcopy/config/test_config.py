@@ -108,7 +108,8 @@ def test_the_password_can_come_from_the_environment(tmp_path, monkeypatch):
         ),
         (
             {"profile": {"reset": {"time": "16:00Z", "time_zone": "UTC"}}},
-            'profile.reset.time: "16:00Z" is not allowed; expected a local time such as "16:00", from "00:00" to "23:59"',
+            'profile.reset.time: "16:00Z" is not allowed; expected a local time such as "16:00",'
+            ' from "00:00" to "23:59"',
         ),
         (
             {"profile": {"reset": {"time": 16, "time_zone": "UTC"}}},
