@@ -6,6 +6,7 @@ import sys
 from contextlib import closing
 from decimal import Decimal
 
+import psutil
 import pytest
 from sqlalchemy import exc, text
 
@@ -177,11 +178,14 @@ def test_the_example_processes_each_change_once_although_it_is_killed(database, 
     def read_watermark():
         return int(max(query(database, "SELECT watermark FROM dropcopy_consumers"), default=-1))
 
-    def run_until(condition):
+    def run_until(condition, busy_s=0):
         with subprocess.Popen(command) as consumer:
             try:
                 wait_until(lambda: consumer.poll() is not None or condition(), interval_s=0.005)
                 assert consumer.poll() is None
+                read_cpu_times = psutil.Process(consumer.pid).cpu_times
+                until_s = read_cpu_times().user + busy_s
+                wait_until(lambda: read_cpu_times().user >= until_s)
             finally:
                 consumer.kill()
 
@@ -195,7 +199,7 @@ def test_the_example_processes_each_change_once_although_it_is_killed(database, 
         )
     run_until(lambda: read_watermark() == 1202)
     books.book(bust("B3", "E3"))
-    run_until(file.with_name(f"{file.name}-journal").exists)
+    run_until(file.with_name(f"{file.name}-journal").exists, busy_s=0.1)
     assert read_own("SELECT exec_id FROM fills WHERE fill_id = 4") == ["E3"]
     read_own("DROP TRIGGER stall")
     run_until(lambda: read_watermark() == 1203)
