@@ -1,6 +1,6 @@
 """Follow the change feed of a drop-copy database, as docs/drop-copy/consumers.md describes. Kill it at any time.
 
-It keeps the standing fills in a SQLite file of its own, and adds one notice for each change:
+It keeps the standing fills and net positions in a SQLite file of its own, and adds one notice for each change:
 
     python follow_books.py postgresql://USER@HOST/NAME back-office.db
 """
@@ -21,6 +21,15 @@ REPORT = text(
 TABLES = """
     CREATE TABLE IF NOT EXISTS fills (fill_id INTEGER PRIMARY KEY, exec_id, account, symbol, quantity, price);
     CREATE TABLE IF NOT EXISTS notices (position INTEGER, booked_at, change, exec_id);
+    CREATE TABLE IF NOT EXISTS settlements (symbol PRIMARY KEY, time, price);
+    -- A settlement covers all fills of its symbol, also those that are booked or amended after it.
+    CREATE VIEW IF NOT EXISTS positions AS
+        SELECT account, symbol, iif(s.price IS NULL, sum(quantity), 0) AS quantity, s.price AS settlement_price
+        FROM fills LEFT JOIN settlements s USING (symbol) GROUP BY account, symbol;
+"""
+SETTLE = """
+    INSERT INTO settlements VALUES (?, julianday(?), ?)
+    ON CONFLICT (symbol) DO UPDATE SET time = excluded.time, price = excluded.price WHERE excluded.time >= time
 """
 
 
@@ -28,6 +37,9 @@ def apply(own, row):
     """Do the work for one change. The latest notice is also the watermark."""
     if row.change == "rebuild":
         own.execute("DELETE FROM fills")
+        own.execute("DELETE FROM settlements")
+    elif row.change == "settlement":
+        own.execute(SETTLE, (row.symbol, str(row.transact_time), str(row.price)))
     elif row.change == "bust":
         own.execute("DELETE FROM fills WHERE fill_id = ?", [row.fill_id])
     elif row.change in ("fill", "correction", "update"):

@@ -59,6 +59,11 @@ async def test_two_trade_dates_with_a_late_bust_and_correction(tmp_path: Path, p
     export, reconcile = guide.take("Reconcile")
     write_reports, show_pnl = guide.take("Write the reports")
 
+    note_position, list_changes = guide.take("After a late bust or correction", "sql")
+
+    def ask(query: str) -> str:
+        return terminal.run(shlex.join([str(BINARIES / "psql"), "-Xc", query, postgres.url]))
+
     with running_venue(tmp_path / "data", config) as venue:
         acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
 
@@ -92,6 +97,7 @@ async def test_two_trade_dates_with_a_late_bust_and_correction(tmp_path: Path, p
             member.start()
             close(first, 3)
             assert shows(terminal.run(f"DAY={first}\n{show_pnl}"), *guide.take("Write the reports", "text"))
+            assert shows(ask(note_position), "3")
 
             administer(venue, "bust", busted)
             administer(venue, "correct", corrected, "--quantity", "30", "--price", "11")
@@ -101,12 +107,9 @@ async def test_two_trade_dates_with_a_late_bust_and_correction(tmp_path: Path, p
         acme.close()
         bolt.close()
 
-    def set_dates(text: str) -> str:
-        return text.replace("2026-06-29", "{0}").replace("2026-06-30", "{1}").format(first, second)
-
-    (query,), (totals,) = (guide.take("After a late bust or correction", kind) for kind in ("sql", "text"))
-    answer = terminal.run(shlex.join([str(BINARIES / "psql"), "-Xc", set_dates(query), postgres.url]))
-    assert shows(answer, set_dates(totals)), answer
+    (changes,) = guide.take("After a late bust or correction", "text")
+    answer = ask(list_changes.replace("2026-06-29", str(first)))
+    assert shows(answer, changes.replace("2026-06-29", str(first)) + "(2 rows)"), answer
 
     exported = read_rows(*(tmp_path / f"reports/trades-ACME-{day}.csv" for day in (first, second)))
     standing = [row for row in {row["trade_id"]: row for row in exported}.values() if row["action"] != "bust"]

@@ -372,6 +372,9 @@ class Bookkeeper:
                 self._journal.edit(amendment)
                 amendment.fill_id, amendment.account = fill.id, amendment.account or target.account
                 amendment.multileg = fill.multileg
+                if target is not fill:  # readers fall back to the fill's labels, which a duplicate may still add
+                    amendment.client = amendment.client or target.client
+                    amendment.trader = amendment.trader or target.trader
                 entries = [fill, *self._journal.load_dependents(fill)]
                 standing = find_standing(entries)
                 self._derive_state(fill)

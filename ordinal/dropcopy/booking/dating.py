@@ -31,7 +31,7 @@ def date_entries(entries: Iterable[JournalEntry], dates: TradeDates) -> None:
 
 
 def read_stored_dates(connection: Connection) -> TradeDates:
-    """Return the rule by which the stored entries are dated. An edited config differs from it until it books."""
+    """Return the rule by which the stored entries are dated. An edited config differs until its consumer starts."""
     stored = json.loads(connection.scalar(select(booking_settings.c.settings)) or "{}").get(SETTINGS_KEY)
     return TradeDates(time.fromisoformat(stored[0]), ZoneInfo(stored[1])) if stored else UTC_DATES
 

@@ -3,18 +3,19 @@
 Both are computed from the books as they are now, so a later bust or correction changes the day of its fill.
 """
 
-from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal, localcontext
 from typing import NamedTuple, TypedDict
 
-from sqlalchemy import Connection, select
+from sqlalchemy import ColumnElement, Connection, select
 
+from ordinal.dropcopy.booking.dating import is_on_date, read_stored_dates
 from ordinal.dropcopy.booking.entry import EXACT, JournalEntry, encode_time, sum_fees
 from ordinal.dropcopy.booking.positions import NetPosition, read_checkpoint
 from ordinal.dropcopy.booking.queries import PositionRow, format_position
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig
+from ordinal.dropcopy.database.bulk import is_among
 from ordinal.dropcopy.database.schema import fill_journal, net_positions
 
 _ENTRY = fill_journal.c
@@ -40,13 +41,24 @@ class _Settlement(NamedTuple):
 
 def read_closing_positions(connection: Connection, config: DropCopyConfig, day: date) -> list[PositionRow]:
     """Return the net positions that are open at the end of a trade date, or that changed during it."""
-    return [format_position(end) for start, end in _read_day(connection, config, day) if end.quantity or end != start]
+    books, rows = _Day(connection, config, day), []
+    for latest in books.read_positions():
+        end = books.rewind(latest, books.end)
+        if (
+            end.quantity
+            or (end.account, end.symbol) in books.traded
+            or (end.symbol in books.settled and end != books.rewind(latest, books.start))
+        ):
+            rows.append(format_position(end))
+    return rows
 
 
 def read_pnl(connection: Connection, config: DropCopyConfig, day: date) -> list[PnlRow]:
     """Return a trade date's realized PnL and fees. Symbols stay apart, because their currencies may differ."""
     rows: list[PnlRow] = []
-    for start, end in _read_day(connection, config, day):
+    books = _Day(connection, config, day)
+    for latest in books.read_changed_positions():
+        start, end = books.rewind(latest, books.start), books.rewind(latest, books.end)
         if end != start:
             fees = sum_fees([*end.fees, *((currency, amount.copy_negate()) for currency, amount in start.fees)])
             realized_pnl = EXACT.subtract(end.realized_pnl, start.realized_pnl)
@@ -64,14 +76,38 @@ def read_pnl(connection: Connection, config: DropCopyConfig, day: date) -> list[
     return rows
 
 
-def _read_day(connection: Connection, config: DropCopyConfig, day: date) -> Iterator[tuple[NetPosition, NetPosition]]:
-    """Yield each of the member's net positions as it was at the start and at the end of a trade date."""
-    rules, settlements = BookingRules(config), _read_settlements(connection)
-    start, end = map(encode_time, config.booking.trade_dates.find_period(day))
-    query = select(net_positions).where(net_positions.c.account != config.booking.placeholder_account)
-    for row in sorted(connection.execute(query)):
-        latest, settlement = NetPosition(*row), settlements.get(row.symbol)
-        yield _rewind(connection, rules, latest, settlement, start), _rewind(connection, rules, latest, settlement, end)
+class _Day:
+    """The member's books on one trade date. `start` and `end` are the sort keys that bound it."""
+
+    def __init__(self, connection: Connection, config: DropCopyConfig, day: date) -> None:
+        dates = config.booking.trade_dates
+        self._connection, self._rules = connection, BookingRules(config)
+        self._settlements = _read_settlements(connection)
+        self.start, self.end = map(encode_time, dates.find_period(day))
+        self.settled = {symbol for symbol, it in self._settlements.items() if self.start <= it.sort_key < self.end}
+        entries = select(_ENTRY.account, _ENTRY.symbol).filter_by(status="booked")
+        entries = entries.where(is_on_date(read_stored_dates(connection), dates, day))
+        self.traded = {(account, symbol) for account, symbol in connection.execute(entries)}
+
+    def read_positions(self, *conditions: ColumnElement[bool]) -> list[NetPosition]:
+        """Return the latest state of the net positions that had a fill by the day's end."""
+        position = net_positions.c
+        own = select(_ENTRY.id).filter_by(account=position.account, symbol=position.symbol, status="booked")
+        # Unlike EXISTS, which PostgreSQL may turn into a join of the whole journal, this is always one index lookup.
+        first = own.where(_ENTRY.sort_key < self.end).order_by(_ENTRY.sort_key).limit(1).scalar_subquery()
+        is_members = position.account != self._rules.booking.placeholder_account
+        query = select(net_positions).where(is_members, *conditions, first.is_not(None))
+        return [NetPosition(*row) for row in sorted(self._connection.execute(query))]
+
+    def read_changed_positions(self) -> list[NetPosition]:
+        """Return the latest state of the net positions that the day's fills or settlements may have changed."""
+        symbols = self.settled | {symbol for _, symbol in self.traded}
+        positions = self.read_positions(is_among(self._connection, net_positions.c.symbol, symbols))
+        return [it for it in positions if it.symbol in self.settled or (it.account, it.symbol) in self.traded]
+
+    def rewind(self, latest: NetPosition, until: bytes) -> NetPosition:
+        """Return a position as it was before the sort key `until`."""
+        return _rewind(self._connection, self._rules, latest, self._settlements.get(latest.symbol), until)
 
 
 def _read_settlements(connection: Connection) -> dict[str, _Settlement]:

@@ -21,6 +21,7 @@ from ordinal.dropcopy.booking.positions import update_positions
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
+from ordinal.dropcopy.trade_dates import TradeDates
 
 _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
 """The contract tags whose absence also counts: a fill with a strike and a fill without are in different contracts."""
@@ -200,14 +201,15 @@ class Journal:
         if entry.id <= self._last_stored_id and entry.id not in self._before_edit:
             self._before_edit[entry.id] = copy(entry)
 
-    def flush(self, now: UtcNs) -> None:
+    def flush(self, now: UtcNs, dates: TradeDates | None = None) -> None:
         """Write the entries, the change feed, net positions, orders and contracts. Do not use this object afterwards.
 
-        Raises BookingError if the multiplier of an open position changes, and the config does not say how to convert
-        it.
+        `dates` replaces the config's trade dates. Raises BookingError if the multiplier of an open position changes,
+        and the config does not say how to convert it.
         """
         append_changes(self._connection, self.changes + self._list_updates(), now)
-        date_entries([*self._added, *map(self._by_id.__getitem__, self._before_edit)], self._rules.booking.trade_dates)
+        dates = dates or self._rules.booking.trade_dates
+        date_entries([*self._added, *map(self._by_id.__getitem__, self._before_edit)], dates)
         changes = list(self._added)
         updates = defaultdict(list)
         for before in self._before_edit.values():

@@ -365,6 +365,8 @@ class MessageReader:
         self._read_time(entry, fields)
         if action != "bust":
             self._read_terms(entry, fields, side, amounts)
+            if Tag.PARTY_ID in side or Tag.CLIENT_ID in side:
+                entry.client, entry.trader = read_parties(zip(side.all_tags, side.all_values, strict=True))
         self._read_cum_qty(entry, side)
         if action != "fill":
             entry.ref_exec_id = parse_text("ExecRefID(19)", reference)
@@ -372,8 +374,6 @@ class MessageReader:
                 entry.exec_id += "/" + parse_text("TradeReportID(571)", fields.get(Tag.TRADE_REPORT_ID, action))
             return entry
         entry.client_order_id = read_label(side.get(Tag.CL_ORD_ID))
-        if Tag.PARTY_ID in side or Tag.CLIENT_ID in side:
-            entry.client, entry.trader = read_parties(zip(side.all_tags, side.all_values, strict=True))
         if not entry.account:
             self._check_default_account(side)
         if self._trade_id_tag:

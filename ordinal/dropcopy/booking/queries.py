@@ -121,6 +121,7 @@ def read_day_fills(connection: Connection, dates: TradeDates, day: date) -> list
 def read_lost_fills(connection: Connection, hole_id: int, dates: TradeDates = UTC_DATES) -> list[FillRow]:
     """Return the booked fills that the venue no longer has, according to a DATA_LOST hole, in execution order.
 
+    A correction has its own ExecID and time, because its fill may not be lost.
     It scans the whole journal. Raises InvalidInputError for any other hole.
     """
     detail = connection.execute(select(holes.c.detail).where(holes.c.id == hole_id)).scalar() or ""
@@ -133,7 +134,10 @@ def read_lost_fills(connection: Connection, hole_id: int, dates: TradeDates = UT
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)
     entries = (JournalEntry(*row) for row in connection.execute(query.order_by(fill_journal.c.sort_key)))
     lost = [entry for entry in entries if any(loss.includes(entry.exec_id) for loss in losses)]
-    return _format_entries(connection, dates, lost)
+    return [
+        {**row, "exec_id": entry.exec_id, "transact_time": entry.transact_time, "log_position": entry.log_position}
+        for entry, row in zip(lost, _format_entries(connection, dates, lost), strict=True)
+    ]
 
 
 def _format_entries(connection: Connection, dates: TradeDates, entries: list[JournalEntry]) -> list[FillRow]:
@@ -166,8 +170,8 @@ def _format_entry(entry: JournalEntry, fill: JournalEntry) -> FillRow:
         "log_position": fill.log_position,
         "trade_date": entry.trade_date,
         "cl_ord_id": fill.client_order_id,
-        "client": fill.client,
-        "trader": fill.trader,
+        "client": entry.client or fill.client,
+        "trader": entry.trader or fill.trader,
         "corrected_by": None if entry is fill else entry.exec_id,
         "corrected_at": None if entry is fill else entry.transact_time,
     }

@@ -20,6 +20,7 @@ from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.clearing import parse_record, read_clearing_records
 from ordinal.dropcopy.booking.comparison import Comparison, Reconciliation
 from ordinal.dropcopy.booking.coverage import HoleCoverage, TimeSpan, check_earlier_trades
+from ordinal.dropcopy.booking.dating import read_stored_dates
 from ordinal.dropcopy.booking.entry import BookingError, JournalEntry, build_sort_key, infer_resolution_ns
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -120,8 +121,8 @@ def reconcile(
                 journal = Journal(connection, rules)
                 new_records = _compare_page(comparison, journal, path, page, now)
                 if is_booking and new_records:
-                    journal.flush(now)
-                    settings.store(connection)
+                    settings.store(connection, keeps_dates=True)
+                    journal.flush(now, read_stored_dates(connection))
                     _keep_records(connection, new_records, now)
             done += len(page)
             progress(done, len(file.rows) * len(passes))

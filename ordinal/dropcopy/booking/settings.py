@@ -97,13 +97,21 @@ class BookingSettings:
             self._compared = state
         return self._conflict
 
-    def store(self, connection: Connection, is_forced: bool = False) -> None:
-        """Store these settings. With `is_forced`, any running process that has different settings stops booking."""
-        values = {"settings": self._text, "digest": self._digest}
-        if (stored := connection.execute(_STORED).first()) is None:
+    def store(self, connection: Connection, is_forced: bool = False, keeps_dates: bool = False) -> None:
+        """Store these settings, and date the journal by them.
+
+        With `is_forced`, any running process that has different settings stops booking. Any other command must pass
+        `keeps_dates`, because a trade consumer with an older `day_end` would date the journal back.
+        """
+        stored, text = connection.execute(_STORED).first(), self._text
+        if stored and keeps_dates:
+            text = json.dumps(json.loads(text) | {SETTINGS_KEY: json.loads(stored.settings).get(SETTINGS_KEY)})
+        values = {"settings": text, "digest": self._digest}
+        if stored is None:
             connection.execute(insert(booking_settings).values(**values, revision=int(is_forced)))
-        elif is_forced or stored.digest != self._digest:
-            redate_journal(connection, self._config.booking.trade_dates)
+        elif is_forced or (stored.settings, stored.digest) != (text, self._digest):
+            if not keeps_dates:
+                redate_journal(connection, self._config.booking.trade_dates)
             revision = stored.revision + 1 if is_forced else stored.revision
             connection.execute(update(booking_settings).values(**values, revision=revision))
 

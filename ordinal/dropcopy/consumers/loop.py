@@ -33,6 +33,9 @@ class Consumer(Protocol):
     def find_conflict(self, connection: Connection) -> str | None:
         """Describe how the consumer's config conflicts with this database, or return None. A conflict stops it."""
 
+    def apply_config(self, connection: Connection) -> None:
+        """Bring the database in line with the config. Called first in each transaction, unless there is a conflict."""
+
     def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Process one or more consecutive, readable rows of any MsgType.
 
@@ -158,6 +161,8 @@ class ConsumerLoop:
             watermark = connection.scalar(select(consumer_watermarks.c.watermark).where(self._own_row))
             if (watermark, self._consumer.find_conflict(connection)) != (before, conflict):
                 return False
+            if not conflict:
+                self._consumer.apply_config(connection)
             if page.rows:
                 self._consumer.process(connection, page.rows, now)
             if (

@@ -58,6 +58,9 @@ class ReportingConsumer:
     def find_conflict(self, connection: Connection) -> None:
         """Return None: no setting changes the files."""
 
+    def apply_config(self, connection: Connection) -> None:
+        """Do nothing: it stores no settings."""
+
     def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Write and fsync the rows' files, before the loop commits the watermark. Raises ConsumerStopError."""
         import pyarrow

@@ -34,9 +34,12 @@ class TradeConsumer:
         """Describe a setting that contradicts the books, if there is one."""
         return self._settings.find_conflict(connection)
 
+    def apply_config(self, connection: Connection) -> None:
+        """Store the settings, and give the booked fills their trade dates under them."""
+        self._settings.store(connection)
+
     def process(self, connection: Connection, rows: Sequence[LogRow], now: UtcNs) -> None:
         """Book a page. Raise ConsumerStopError at a row that cannot be booked."""
-        self._settings.store(connection)
         row = rows[0]
         try:
             reports = []
@@ -88,7 +91,6 @@ class TradeConsumer:
         # Measure the timeout only up to the last time that the session was in sync, because a counterpart cannot arrive
         # during an outage.
         until = min(now, in_sync_at or now) - round(self._rules.profile.lone_half_timeout_s * SECOND_NS)
-        self._settings.store(connection)
         for fill in journal.load_lone_halves(until, PAGE_ROWS):
             _log.warning("ExecID %s has no counterpart; booking a placeholder", fill.exec_id)
             bookkeeper.book_placeholder(fill)

@@ -3,7 +3,7 @@
 from itertools import pairwise
 from typing import Any
 
-from sqlalchemy import Connection, Row, bindparam, select, update
+from sqlalchemy import Connection, Row, bindparam, func, select, update
 
 from exchange.runtime.times import DAY_NS
 from gateway.fix.dictionary.tags import Tag
@@ -31,12 +31,24 @@ def backfill_journal(connection: Connection) -> None:
             values.append({"entry": row.id, "trade_date": dates[day] if row.sort_key else None, **_read_labels(row)})
         connection.execute(update(fill_journal).where(_ENTRY.id == bindparam("entry")), values)
         after = page[-1].id
+    for name in ("client", "trader"):
+        _inherit_label(connection, name)
+
+
+def _inherit_label(connection: Connection, name: str) -> None:
+    """Give a correction that lacks a label that of the correction which it amends, as booking does."""
+    target = fill_journal.alias().c
+    amended = target.fill_id == _ENTRY.fill_id, target.exec_id == _ENTRY.ref_exec_id
+    label = select(func.max(target[name])).where(*amended).scalar_subquery()
+    lacking = _ENTRY.fill_id.is_not(None), _ENTRY.action == "correction", _ENTRY[name].is_(None), label.is_not(None)
+    while connection.execute(update(fill_journal).where(*lacking).values({name: label})).rowcount:
+        pass  # each round follows one more link of a chain of corrections
 
 
 def _read_labels(entry: Row[*tuple[Any, ...]]) -> dict[str, str | None]:
-    fields = _select_side(entry) if entry.action == "fill" and entry.raw else []
+    fields = _select_side(entry) if entry.action in ("fill", "correction") and entry.raw else []
     client, trader = read_parties(fields)
-    cl_ord_id = "\x01".join(value for tag, value in fields if tag == Tag.CL_ORD_ID)
+    cl_ord_id = "\x01".join(value for tag, value in fields if tag == Tag.CL_ORD_ID and entry.action == "fill")
     return {"client_order_id": read_label(cl_ord_id), "client": client, "trader": trader}
 
 

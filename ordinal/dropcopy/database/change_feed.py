@@ -34,11 +34,13 @@ def announce_rebuild(connection: Connection, now: UtcNs) -> None:
 
 
 def append_books(connection: Connection, now: UtcNs) -> None:
-    """Append every standing fill and every settlement."""
+    """Append every standing fill in the order of its first booking, and then the settlements, the latest last."""
+    is_settlement = _ENTRY.action == "settlement"
+    order = is_settlement, case((is_settlement, _ENTRY.sort_key)), func.coalesce(_ENTRY.fill_id, _ENTRY.id)
     rows = select(
-        func.row_number().over(order_by=_ENTRY.id) + literal(read_last_position(connection), BigInteger),
+        func.row_number().over(order_by=order) + literal(read_last_position(connection), BigInteger),
         literal(now, BigInteger),
-        case((_ENTRY.action == "settlement", "settlement"), else_="fill"),
+        case((is_settlement, "settlement"), else_="fill"),
         _ENTRY.id,
     ).where(_ENTRY.status == "booked", _ENTRY.action != "placeholder")
     connection.execute(insert(change_feed).from_select(["position", "booked_at", "change", "entry_id"], rows))

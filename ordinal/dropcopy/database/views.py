@@ -44,7 +44,8 @@ _DIALECTS = {
 # Each standing fill, with its own time and IDs and the values of its latest correction.
 _STANDING = """(
     SELECT f.id, f.trade_date, f.transact_time, f.exec_id, f.symbol, f.side, f.liquidity, f.multiplier, f.order_id,
-        f.client_order_id, f.trade_id, f.client, f.trader, f.pairing, f.generation,
+        f.client_order_id, f.trade_id, f.pairing, f.generation,
+        coalesce(c.client, f.client) AS client, coalesce(c.trader, f.trader) AS trader,
         coalesce(c.account, f.account) AS account, coalesce(c.quantity, f.quantity) AS quantity,
         coalesce(c.price, f.price) AS price, coalesce(c.fee, f.fee) AS fee,
         c.exec_id AS corrected_by, c.transact_time AS corrected_at
@@ -60,7 +61,8 @@ _CHANGED = """(
         CASE WHEN b.id IS NULL THEN v.log_position ELSE b.log_position END AS log_position,
         f.id, coalesce(f.trade_date, s.trade_date) AS trade_date,
         coalesce(f.transact_time, s.transact_time) AS transact_time, coalesce(f.exec_id, s.exec_id) AS exec_id,
-        v.symbol, f.side, f.liquidity, f.multiplier, f.order_id, f.client_order_id, f.trade_id, f.client, f.trader,
+        v.symbol, f.side, f.liquidity, f.multiplier, f.order_id, f.client_order_id, f.trade_id,
+        coalesce(v.client, f.client) AS client, coalesce(v.trader, f.trader) AS trader,
         nullif(v.account, '') AS account, CASE WHEN s.id IS NULL THEN v.quantity END AS quantity, v.price,
         CASE WHEN s.id IS NULL THEN v.fee END AS fee,
         CASE WHEN v.action = 'correction' THEN v.exec_id END AS corrected_by,

@@ -298,3 +298,13 @@ def test_lost_fills_of_a_hole_include_one_whose_time_is_truncated(database):
     with database.write() as connection:
         connection.execute(insert(holes).values(position=4, kind="gap_fill", epoch=1, detected_at=NOW, detail=detail))
         assert [each["exec_id"] for each in read_lost_fills(connection, 1)] == ["sym-1-5-1"]
+
+
+def test_a_lost_correction_is_listed_under_its_own_exec_id_and_time(database):
+    Books(database).book(fill("sym-1-4-1"), correct("sym-1-6-1", "sym-1-4-1", 8, 99, time="20260105-13:00:00"))
+    detail = f"DATA_LOST: sym-1 lost positions 5 to 9 after {NOON}.500"
+    with database.write() as connection:
+        connection.execute(insert(holes).values(position=3, kind="gap_fill", epoch=1, detected_at=NOW, detail=detail))
+        (row,) = read_lost_fills(connection, 1)
+    columns = "exec_id", "transact_time", "log_position", "corrected_by"
+    assert [row[name] for name in columns] == ["sym-1-6-1", 1767618000 * 10**9, 2, "sym-1-6-1"]

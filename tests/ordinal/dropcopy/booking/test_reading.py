@@ -1,14 +1,19 @@
 """The views and the commands give a trade date's fills, positions, realized PnL and fees."""
 
+import re
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
 import pytest
+from sqlalchemy import event
 
+from ordinal.cli.dropcopy_output import print_csv
 from ordinal.dropcopy.booking.day_end import read_closing_positions, read_pnl
 from ordinal.dropcopy.booking.queries import read_day_fills
+from ordinal.dropcopy.database.backfill import backfill_journal
 from tests.ordinal.dropcopy.booking.books import Books, bust, correct, describe_position, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, make_config
+from tests.tidy.sources import ROOT
 
 MONDAY, TUESDAY, WEDNESDAY = (date(2026, 1, day) for day in (5, 6, 7))
 NEXT_DAY = "20260106-12:00:00"
@@ -124,6 +129,59 @@ def test_labels_come_from_any_report_of_the_fill_and_never_stop_booking(database
     books.book(fill("A"), fill("B") + frame("452=3|448=\0|452=12"))
     books.book(fill("A", extra="11=LATE") + frame(PARTIES))
     assert books.fills("exec_id cl_ord_id client trader") == ["A LATE FUND-7 JANE", "B None None None"]
+
+
+def test_a_correction_replaces_the_client_and_trader_that_it_names(database):
+    books = Books(database)
+    books.book(fill("A", extra="1=X|109=CL1") + frame("448=JANE|452=12"))
+    for correction, expected in [
+        (correct("B", "A", 10, 100, "1=Y|109=CL2"), "Y CL2 JANE"),
+        (correct("C", "B", 10, 100) + frame("448=BOB|452=12"), "Y CL2 BOB"),
+        (correct("D", "C", 9, 100), "Y CL2 BOB"),
+    ]:
+        books.book(correction)
+        assert books.fills("account client trader") == [expected]
+        for rows in ("fills", "changes ORDER BY position DESC LIMIT 1"):
+            assert query(books, f"SELECT account, client, trader FROM dropcopy_{rows}") == [expected]
+    with database.write() as connection:  # as release 2.0 has booked them
+        connection.exec_driver_sql("UPDATE fill_journal SET client = NULL, trader = NULL")
+        backfill_journal(connection)
+    assert books.fills("account client trader") == ["Y CL2 BOB"]
+    assert query(books, "SELECT client FROM dropcopy_changes WHERE position = 1") == ["CL1"]
+
+
+def test_labels_are_latin_1_and_csv_is_that_of_the_export(database, capsysbinary):
+    books = Books(database)
+    books.book(fill("A") + frame("109==Müller"), fill("B") + "109=Müller Straße\x01".encode())
+    with database.read() as connection:
+        print_csv(["client"], read_day_fills(connection, books.config.booking.trade_dates, MONDAY)[:1])
+    assert capsysbinary.readouterr().out == "client,fee,fee_currency\r\n'=Müller,0,\r\n".encode()
+    assert query(books, "SELECT client FROM dropcopy_fills") == ["=Müller", "MÃ¼ller StraÃ\x9fe"]
+    (conversion,) = re.findall(r"`(convert_from.*?)`", (ROOT / "docs/drop-copy/reading.md").read_text())
+    if not database.file:
+        assert query(books, f"SELECT {conversion} FROM dropcopy_fills WHERE exec_id = 'B'") == ["Müller Straße"]
+
+
+def test_a_past_day_needs_no_query_for_a_symbol_that_traded_only_later(books):
+    def count_queries() -> int:
+        statements = []
+        with books.database.read() as connection:
+            event.listen(connection, "before_cursor_execute", lambda *arguments: statements.append(arguments))
+            assert len(read_pnl(connection, books.config, MONDAY)) == 1
+            assert len(read_closing_positions(connection, books.config, MONDAY)) == 1
+        return len(statements)
+
+    before = count_queries()
+    books.book(*(fill(f"L{number}", extra=f"55=S{number}", time=NEXT_DAY) for number in range(20)))
+    assert count_queries() == before
+
+
+def test_a_flat_position_shows_only_on_a_day_that_changed_it(database):
+    books = Books(database)
+    settled = frame("35=B|148=CONTRACT_SETTLED|58=ALFA price 1 exec_id S1 time 20260106-16:00:00")
+    books.book(fill("A", 5, 10), fill("B", -5, 11), fill("C", extra="1=DESK"), bust("X", "C"), settled)
+    assert read_day(books, MONDAY)[1:] == (["ACME ALFA 0 0 5 0"], ["ALFA 2 5 {}"])
+    assert read_day(books, TUESDAY) == ([], [], [])
 
 
 @pytest.mark.parametrize("pairing", ["exec_id", "trade_id"])

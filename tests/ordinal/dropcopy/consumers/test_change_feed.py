@@ -1,5 +1,6 @@
 """The change feed, as a member's consumer reads it with SQL."""
 
+import runpy
 import sqlite3
 import subprocess
 import sys
@@ -132,6 +133,62 @@ def test_a_day_end_that_moves_fills_is_announced_as_a_rebuild(database):
         books.config = make_config(profile={"name": "generic"}, booking={"day_end": day_end})
         books.book(frame("35=0"))
         assert read_feed(database, "position, change, trade_date") == expected
+
+
+def test_restated_books_have_the_fills_in_their_first_order_and_then_the_settlements(database):
+    books, earlier = Books(database), SETTLED.replace(b"S1 time 20260106", b"S0 time 20260105")
+    books.book(fill("E1"), fill("E2"), SETTLED, earlier, correct("C1", "E1", 8, 99), fill("E3"))
+    rebuild(database, books.config, "ann", lambda differences: True)
+    assert read_feed(database, "exec_id", after=7) == ["E1", "E2", "E3", "S0", "S1"]
+
+
+def test_the_example_applies_the_latest_settlement_to_all_fills(database):
+    books, example = Books(database), runpy.run_path(str(ROOT / "examples" / "follow_books.py"))
+
+    def settle(price, day):
+        return frame(f"35=B|148=CONTRACT_SETTLED|58=ALFA price {price} exec_id S{day} time 2026010{day}-12:00:00")
+
+    def follow():
+        with database.read() as connection:
+            for row in connection.execute(example["READ"], {"watermark": 0}):
+                example["apply"](own, row)
+        return own.execute("SELECT symbol, quantity, CAST(settlement_price AS REAL) FROM positions").fetchall()
+
+    with closing(sqlite3.connect(":memory:")) as own:
+        own.executescript(example["TABLES"])
+        books.book(fill("E1"), settle(1, 7), correct("C1", "E1", 8, 99), fill("E2"), fill("E3", extra="55=BETA"))
+        assert follow() == [("ALFA", 0, 1), ("BETA", 10, None)]
+        books.book(settle(2, 8), settle(3, 6))
+        assert follow() == [("ALFA", 0, 2), ("BETA", 10, None)]
+        rebuild(database, books.config, "ann", lambda differences: True)
+        assert follow() == [("ALFA", 0, 2), ("BETA", 10, None)]
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_restart_applies_a_new_day_end_without_a_message(database, is_stopped):
+    books = Books(database)
+    books.book(fill("E1"))
+    if is_stopped:
+        add_hole(database, 2)
+    books.config = make_config(profile={"name": "generic"}, booking={"day_end": "11:00"})
+    assert books.consume(now=NOW + SECOND_NS) == (1, "HOLE" if is_stopped else None)
+    assert read_feed(database, "position, change, trade_date") == ["2 rebuild", "3 fill 2026-01-06"]
+
+
+def test_reconcile_leaves_a_new_day_end_to_the_restart(database, tmp_path):
+    books, path = Books(database), tmp_path / "clearing.csv"
+    edited = make_config(profile={"name": "generic"}, booking={"day_end": "11:00"})
+    books.book(fill("E1"))
+    for position in (2, 3):  # the running ingester books only after the first file
+        header = "exec_id,transact_time,account,symbol,side,quantity,price"
+        path.write_text(f"{header}\nE{position},2026-01-05T1{position + 2}:00:00Z,,ALFA,buy,10,100\n")
+        reconcile(database, edited, path, (), "ann", NOW)
+        if position == 2:
+            books.book(frame("35=0"))
+    assert read_feed(database, "position, trade_date") == ["1 2026-01-05", "2 2026-01-05", "3 2026-01-05"]
+    books.config = edited
+    books.book(frame("35=0"))
+    assert read_feed(database, "position, trade_date") == ["4", "5 2026-01-06", "6 2026-01-06", "7 2026-01-06"]
 
 
 def test_lag_is_the_number_and_age_of_unprocessed_changes(database):

@@ -36,6 +36,9 @@ class Copier:
     def find_conflict(self, connection):
         return None
 
+    def apply_config(self, connection):
+        pass
+
     def sweep(self, connection, now):
         self.sweeps += 1
 
