@@ -36,6 +36,7 @@ from gateway.messages.dictionary.wire_format import Dialect
 from gateway.messages.news import settlement_news
 from gateway.messages.trade_capture import (
     FOREVER,
+    UNREPORTED,
     TradeRejectReason,
     TradeRequest,
     build_request_ack,
@@ -173,6 +174,7 @@ class TradeReplay(HistoryReplay[Message]):
         self._scope = scope
         self._dialect = dialect
         self._dates = dates
+        self._only_counts = request.request_type == UNREPORTED
         self._earlier_reports, self._earlier_until = 0, 0
         """The number and the latest time of the matching reports that only a later scope covers."""
         self._earlier_members: set[str] = set()
@@ -264,18 +266,18 @@ class TradeReplay(HistoryReplay[Message]):
         if isinstance(record, _Captured):
             is_requested = record.cause in self._causes and self._request.matches(record)
             # Such a trade is counted but not sent. It may date from before the member was this reader's client.
-            if is_requested and self._scope.latest.reporting_session(record):
+            if is_requested and self._scope.latest.reporting_session(record) and not self._scope.in_scope(record):
                 self._earlier_reports += 1
                 self._earlier_until = max(self._earlier_until, record.transact_time)
                 self._earlier_members.add(record.participant)
-        elif self._scope.has_settlement(record, stream) and self._request.includes(record):
+        elif not self._only_counts and self._scope.has_settlement(record, stream) and self._request.includes(record):
             # Send this News without an ApplSeqNum. The News can overtake live drop copies of earlier records, so a
             # number would look out of sequence.
             msg_type, body = settlement_news(stream.partition("/")[0], record)
             self._output.append((msg_type, POSS_RESEND + body))
 
     def _matches(self, stream: str, record: UserStreamPayload) -> bool:
-        if not isinstance(record, _Captured) or record.cause not in self._causes:
+        if self._only_counts or not isinstance(record, _Captured) or record.cause not in self._causes:
             return False
         return self._request.matches(record) and self._scope.in_scope(record)
 

@@ -37,6 +37,9 @@ FOREVER: Final = 2**63
 SNAPSHOT, SUBSCRIBE, UNSUBSCRIBE = b"0", b"1", b"2"
 """The values of SubscriptionRequestType(263). The session layer rejects any other."""
 
+UNREPORTED = b"3"
+"""The TradeRequestType(569) that only counts the trades from before the scope."""
+
 _CRITERIA = frozenset(
     (
         Tag.TRADE_REQUEST_ID,
@@ -63,7 +66,7 @@ class TradeRejectReason(Enum):
     the explanation.
     """
 
-    UNSUPPORTED_TRADE_REQUEST_TYPE = (8, "TradeRequestType(569) must be 0 or 1")
+    UNSUPPORTED_TRADE_REQUEST_TYPE = (8, "TradeRequestType(569) must be 0 or 1, or 3 in a snapshot")
     UNSUPPORTED_CRITERION = (OTHER, "the supported filters are tags 580 (with 60 or 75), 17, 880 and 55")
     MALFORMED_DATES = (OTHER, "NoDates(580) must be 1 or 2, each with a time in 60 or a date in 75")
     MALFORMED_ID = (OTHER, "ExecID(17) or TrdMatchID(880) is malformed, or both are given")
@@ -128,7 +131,8 @@ def identify_request(fields: Fields) -> TradeRequest:
 def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:
     """Parse a TradeCaptureReportRequest(AD) that has its required tags. Return it, or the reason to reject it."""
     request = identify_request(fields)
-    if request.request_type not in (b"0", b"1"):
+    is_count = (request.request_type, request.subscription_type) == (UNREPORTED, SNAPSHOT)
+    if request.request_type not in (b"0", b"1") and not is_count:
         return TradeRejectReason.UNSUPPORTED_TRADE_REQUEST_TYPE
     # Reject an unknown tag. It may be a filter, and ignoring that would return trades that were not requested.
     if not (_CRITERIA | HEADER_TAGS).issuperset(fields):

@@ -16,7 +16,7 @@ from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
 from ordinal.dropcopy.config import DropCopyConfig, VenueProfile
 from ordinal.dropcopy.consumers.loop import HOLE, WATERMARK_AHEAD
 from ordinal.dropcopy.consumers.reporting import REPORTING_WRITE_FAILED
-from ordinal.dropcopy.database.log import LossKind, decode_loss_kind, read_open_holes
+from ordinal.dropcopy.database.log import LossKind, decode_loss_kind, parse_earlier_trades, read_open_holes
 from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError
@@ -318,10 +318,11 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
             f"{description}; `{list_fills}` lists the booked fills that the venue no longer has;"
             f" bust those that do not stand, then run `{accept}`"
         )
-    if hole.loss is LossKind.BEFORE_SCOPE:
+    if earlier := parse_earlier_trades(hole.detail):
+        reconcile = format_reconcile(hole.id, names_member=bool(earlier.members))
         return (
-            f"{description} are older than this drop copy; get the venue's trade file of all days, and run"
-            f" `{format_reconcile(hole.id)}`; if they leave no open position, you may run `{accept}` instead"
+            f"{description} are older than this drop copy; get each member's trade file of all days, and run"
+            f" `{reconcile}`; if they leave no open position, you may run `{accept}` instead"
         )
     is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
     if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":

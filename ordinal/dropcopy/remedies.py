@@ -8,8 +8,9 @@ def format_accept_loss(subject: str) -> str:
     return format_command("dropcopy accept-loss", f"{subject} --by NAME --why TEXT")
 
 
-def format_reconcile(hole_id: int | None = None) -> str:
+def format_reconcile(hole_id: int | None = None, names_member: bool = False) -> str:
     """Return the command that books clearing records, and that resolves a hole if one is given."""
     if hole_id is None:
         return format_command("dropcopy reconcile", "CSV")
-    return format_command("dropcopy reconcile", f"CSV --hole {hole_id} --by NAME")
+    member = " --member MEMBER" if names_member else ""
+    return format_command("dropcopy reconcile", f"CSV --hole {hole_id} --by NAME{member}")

@@ -191,6 +191,7 @@ async def test_late_drop_copy_of_two_members_gets_right_books_from_their_trade_f
         books.start()
         books.wait_for(lambda: "BEFORE_SCOPE: 2 trade reports of ACME, BOLT until" in str(books.health()))
         assert books.http_statuses() == [503, 503]
+        assert "--by NAME --member MEMBER`" in str(books.health())
         hole = str(books.health()["holes"][0]["id"])
         for member, exit_code in ("ACME", 1), ("BOLT", 0):
             options = "--member", member, "--hole", hole, "--by", "ann"

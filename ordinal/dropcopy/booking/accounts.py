@@ -43,11 +43,10 @@ class Accounts:
             self._added.append((account, member))
         return account
 
-    def is_ambiguous(self, label: str) -> bool:
-        """Return whether a label, which may be empty, does not show whose account is meant."""
-        if len(self._members) < 2:
-            return False
-        return not label or any(self.find_owner(f"{member}/{label}") for member in self._members)
+    @property
+    def has_several_members(self) -> bool:
+        """Whether a label alone does not show whose account is meant."""
+        return len(self._members) > 1
 
     def flush(self) -> None:
         """Write the new accounts."""
@@ -59,7 +58,7 @@ class Accounts:
 
     def _choose_default(self, member: str) -> str:
         owner = self.find_owner(self._default)
-        return self._default if owner == member or (owner is None and len(self._members) < 2) else member
+        return self._default if owner == member or (owner is None and not self.has_several_members) else member
 
     def find_owner(self, account: str) -> str | None:
         """Return the member that owns an account, if it is known."""

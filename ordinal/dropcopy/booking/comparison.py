@@ -10,7 +10,14 @@ from sqlalchemy import Connection, select
 from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.coverage import TimeSpan
-from ordinal.dropcopy.booking.entry import BookingError, JournalEntry, encode_time, is_same_time, list_differences
+from ordinal.dropcopy.booking.entry import (
+    BookingError,
+    Identity,
+    JournalEntry,
+    encode_time,
+    is_same_time,
+    list_differences,
+)
 from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.positions import read_booked
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -52,6 +59,7 @@ class Comparison:
         """The IDs of the entries that the file mentions."""
         self._listed_fills: set[int] = set()
         """The IDs of the fills that the file mentions, by any of their versions."""
+        self._lines: dict[Identity, int] = {}
         self._settled: set[str] = set()
         self._outdated: list[tuple[set[int], str]] = []
         """An item for each amended fill that the file lists with its original values.
@@ -64,10 +72,13 @@ class Comparison:
 
     def add(self, journal: Journal, line: int, record: JournalEntry, now: UtcNs) -> bool:
         """Compare a record with the journal. If that lacks the record, add it and return True. Raises BookingError."""
+        identity, subject = self._rules.identify(record), f"line {line}: ExecID {record.exec_id}"
         if record.action == "settlement":
             self._settled.add(record.symbol)
-        known = journal.by_identity.get(self._rules.identify(record))
-        subject = f"line {line}: ExecID {record.exec_id}"
+        elif (first := self._lines.setdefault(identity, line)) != line:
+            self._add_conflict(f"{subject} is also in line {first}")
+            return False
+        known = journal.by_identity.get(identity)
         if known is None and len(group := journal.find_group(record)) > 1:
             names = ", ".join(fill.exec_id for fill in group)
             self._add_conflict(f"{subject} is booked as the fills of its FillsGrp(1362); list those: {names}")
@@ -75,7 +86,7 @@ class Comparison:
         if known := known or next(iter(group), None):
             self._compare(journal, subject, known, record)
             return False
-        if record.action == "fill" and not record.member and journal.accounts.is_ambiguous(record.account):
+        if record.action == "fill" and not record.member and journal.accounts.has_several_members:
             raise BookingError(f"ExecID {record.exec_id} may belong to several members; pass `--member NAME`")
         Bookkeeper(journal, self._rules).book(record, now)
         if record.action == "fill":
@@ -92,6 +103,9 @@ class Comparison:
         fill = journal.load_fill(known)
         self._listed.add(known.id)
         self._listed_fills.add(fill.id)
+        if record.member and (owner := journal.accounts.find_owner(fill.account)) not in (None, record.member):
+            self._add_conflict(f"{subject}: is booked for {owner}, not for {record.member}")
+            return
         if record.member and record.account:
             record.account = journal.accounts.find(record.member, record.account)
         elif record.account and known.account == f"{journal.accounts.find_owner(known.account)}/{record.account}":

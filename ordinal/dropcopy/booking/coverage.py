@@ -4,11 +4,11 @@ import json
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import batched, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from sqlalchemy import Connection, Row, func, select
+from sqlalchemy import Connection, Row, select
 
 from exchange.runtime.times import DAY_NS, SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.clearing import read_clearing_records
@@ -17,8 +17,8 @@ from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.bulk import is_among
-from ordinal.dropcopy.database.log import parse_earlier_trades, read_log, read_watermark
-from ordinal.dropcopy.database.schema import clearing_records, fill_journal
+from ordinal.dropcopy.database.log import EarlierTrades, parse_earlier_trades, read_log, read_watermark
+from ordinal.dropcopy.database.schema import clearing_records, fill_journal, holes, member_accounts, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from ordinal.dropcopy.remedies import format_accept_loss
 
@@ -145,22 +145,16 @@ class HoleCoverage:
             yield from (report for report in page if self._rules.identify(report) not in known)
 
 
-def check_earlier_trades(connection: Connection, hole: Row[Any], stated: TimeSpan | None) -> None:
+def check_earlier_trades(connection: Connection, hole: Row[Any]) -> None:
     """Raise IngestionError if a hole stands for trades from before the drop copy, and the books may still lack some.
 
     The books are counted, and not the file, because the trades may come in several files.
     """
     if (earlier := parse_earlier_trades(hole.detail)) is None:
         return
-    reports, until = earlier
-    if stated and stated.start <= until <= stated.end:
-        return
-    entry = fill_journal.c
-    is_reconciled = entry.log_position.is_(None) & entry.action.in_(("fill", "bust", "correction"))
-    query = select(func.count()).where(is_reconciled, entry.transact_time < until + SECOND_NS)
-    if reports is None:
+    if (reports := earlier.reports) is None:
         problem = "the venue has not said how many earlier trades there are"
-    elif (count := connection.execute(query).scalar_one()) < reports:
+    elif (count := _count_earlier_trades(connection, hole, earlier)) < reports:
         problem = f"the books have {count} of the {reports} earlier trade reports; reconcile the others"
     else:
         return
@@ -168,6 +162,30 @@ def check_earlier_trades(connection: Connection, hole: Row[Any], stated: TimeSpa
         f"the file is booked, but hole {hole.id} stays open: {problem};"
         f" if the books now have every earlier trade, run `{format_accept_loss(f'--hole {hole.id}')}`"
     )
+
+
+def _count_earlier_trades(connection: Connection, hole: Row[Any], earlier: EarlierTrades) -> int:
+    """Count the records that were booked for a hole, or for a previous one of its kind, which the venue counts too.
+
+    Any other record is from a gap in the feed, or is an opening position.
+    """
+    openings = [(earlier, clearing_records.c.booked_at >= hole.detected_at)]
+    previous = select(holes.c.detail, holes.c.detected_at, resolutions.c.resolved_at).where(holes.c.id < hole.id)
+    for row in connection.execute(previous.outerjoin(resolutions, resolutions.c.hole_id == holes.c.id)):
+        if trades := parse_earlier_trades(row.detail):
+            end = row.resolved_at or hole.detected_at
+            openings.append((trades, clearing_records.c.booked_at.between(row.detected_at, end)))
+    entry, counted = fill_journal.c, set[int]()
+    for trades, is_while_open in openings:
+        accounts = select(member_accounts.c.account).where(member_accounts.c.member.in_(earlier.members))
+        accounts = accounts.where(member_accounts.c.member.in_(trades.members))
+        query = select(entry.id).where(entry.account.in_(accounts), entry.transact_time < trades.until + SECOND_NS)
+        query = query.where(entry.log_position.is_(None), entry.action.in_(("fill", "bust", "correction")))
+        records = connection.scalars(select(clearing_records.c.record).where(is_while_open)).all()
+        for page in batched(records, _PAGE_ROWS, strict=False):
+            among = is_among(connection, entry.exec_id, {json.loads(text)["exec_id"] for text in page})
+            counted.update(connection.scalars(query.where(among)))
+    return len(counted)
 
 
 def _find_period(connection: Connection, hole: Row[Any]) -> TimeSpan:

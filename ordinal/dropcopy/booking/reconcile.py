@@ -49,7 +49,7 @@ _LAST_FILL_TIME = (
 class _SortedFile:
     """The records of a file in execution order. In any other order, each page would recompute the later positions."""
 
-    def __init__(self, path: Path, config: DropCopyConfig, member: str) -> None:
+    def __init__(self, path: Path, config: DropCopyConfig, member: str, period: TimeSpan | None) -> None:
         self._config = config
         self.rows: list[tuple[bytes, int, bytes]] = []
         """The sort key, line and columns of each record, which are encoded to save memory."""
@@ -63,6 +63,7 @@ class _SortedFile:
             if record.action == "fill":
                 fill_times.append(record.transact_time)
         self.rows.sort()
+        self.misses_period = bool(period and times and not any(period.start <= time < period.end for time in times))
         self.times, self.fill_times = ([min(each), max(each)] if each else [] for each in (times, fill_times))
 
     def read_pages(self) -> Iterator[_Page]:
@@ -92,10 +93,14 @@ def reconcile(
     Raises InvalidInputError, before any change, for an invalid file, hole or member. Raises IngestionError if a record
     cannot be booked, if the file does not cover a hole, or if there is nothing to compare.
     """
-    settings, file = BookingSettings(config), _SortedFile(path, config, member)
+    with database.read() as connection:
+        members = read_members(connection)
+    # The only member must own the accounts that its file adds, or one that joins later could share them.
+    owner = member or (min(members) if len(members) == 1 else "")
+    settings, file = BookingSettings(config), _SortedFile(path, config, owner, covers)
     with database.read() as connection:
         _check_settings(connection, settings)
-        _check_names(connection, hole_ids, member)
+        _check_names(connection, hole_ids, member, members)
         open_holes = [hole for hole in read_open_holes(connection) if hole.id in hole_ids]
         times = file.fill_times
         if gaps := [hole for hole in open_holes if decode_loss_kind(hole.detail) is not LossKind.BEFORE_SCOPE]:
@@ -128,6 +133,8 @@ def reconcile(
             progress(done, len(file.rows) * len(passes))
         with database.read() as connection:
             result = comparison.finish(connection, period, member, file.has_actions)
+    if file.misses_period and not hole_ids:  # a hole may be empty, and has its own checks
+        result.differences.append(f"none of the file's records is from {covers}")
     # Unlisted fills keep a hole open too, because their bust may be lost.
     if open_holes and not result.differences and not dry_run:
         _resolve_holes(database, path, open_holes, result, covers, who, now)
@@ -146,12 +153,12 @@ def _find_trade_dates(config: DropCopyConfig, times: list[UtcNs]) -> TimeSpan:
     return TimeSpan(dates.find_period(min(days))[0], dates.find_period(max(days))[1])
 
 
-def _check_names(connection: Connection, hole_ids: Sequence[int], member: str) -> None:
+def _check_names(connection: Connection, hole_ids: Sequence[int], member: str, members: set[str]) -> None:
     if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
         raise InvalidInputError(
             f"hole {min(unknown)} does not exist; `{format_command('dropcopy status')}` lists open holes"
         )
-    if member and member not in (members := read_members(connection)):
+    if member and member not in members:
         remedy = f"allowed: {', '.join(sorted(members))}" if members else "it names no members, so omit the option"
         raise InvalidInputError(f"--member: {member} is not in this drop copy; {remedy}")
 
@@ -186,7 +193,7 @@ def _resolve_holes(
     with database.write(exclude="trades") as connection:
         for hole in read_open_holes(connection):
             if hole in named:
-                check_earlier_trades(connection, hole, covers)
+                check_earlier_trades(connection, hole)
                 resolve_hole(connection, hole.id, "reconciled", who, why, now)
                 result.resolved_holes.append(hole.id)
 

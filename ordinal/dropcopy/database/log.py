@@ -19,7 +19,7 @@ CONTRACT_SETTLED = b"CONTRACT_SETTLED"
 """The Headline(148) of the News(B) in which Ordinal announces a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")
 _LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
-_EARLIER_TRADES = re.compile(r"BEFORE_SCOPE: (?:(\d{1,18}) trade reports|events) of .+? until ([0-9:.-]+)")
+_EARLIER_TRADES = re.compile(r"BEFORE_SCOPE: (?:(\d{1,18}) trade reports|events) of (.+?) until ([0-9:.-]+)")
 _EXEC_ID = re.compile(r"(?P<partition>.+)-(?P<cause>\d{1,18})-T?\d{1,9}")
 
 
@@ -123,11 +123,20 @@ class VenueLoss(NamedTuple):
         )
 
 
-def parse_earlier_trades(detail: str) -> tuple[int | None, UtcNs] | None:
-    """Return the number of trade reports, if known, and their latest time for a BEFORE_SCOPE hole. Else return None."""
+class EarlierTrades(NamedTuple):
+    """The number, members and latest time of the trade reports from before the scope. FIX 4.2 gives only the time."""
+
+    reports: int | None
+    members: list[str]
+    until: UtcNs
+
+
+def parse_earlier_trades(detail: str) -> EarlierTrades | None:
+    """Return what a BEFORE_SCOPE hole stands for, or None for another hole."""
     if (parts := _EARLIER_TRADES.match(detail)) is None:
         return None
-    return int(parts[1]) if parts[1] else None, parse_timestamp(parts[2].encode())
+    until = parse_timestamp(parts[3].encode())
+    return EarlierTrades(int(parts[1]), parts[2].split(", "), until) if parts[1] else EarlierTrades(None, [], until)
 
 
 def parse_losses(text: str) -> list[VenueLoss]:

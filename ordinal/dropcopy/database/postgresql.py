@@ -105,7 +105,7 @@ class _Connector:
             # Check first. Behind a transaction pooler, our settings would reach the member's other programs.
             if not self._is_server_checked:
                 _check_version(connection)
-                if _read_backend(connection) != connection.info.backend_pid:  # a pooler makes up its own
+                if _is_pooled(connection):
                     with closing(connect()) as other:
                         _check_session_pooling(connection, other)
                 self._is_server_checked = True
@@ -125,6 +125,10 @@ def _check_version(connection: psycopg.Connection) -> None:
 def _read_backend(connection: psycopg.Connection) -> int:
     [(pid,)] = connection.execute("SELECT pg_backend_pid()", prepare=False)
     return int(pid)
+
+
+def _is_pooled(connection: psycopg.Connection) -> bool:
+    return _read_backend(connection) != connection.info.backend_pid  # a pooler makes up its own
 
 
 def _check_session_pooling(first: psycopg.Connection, second: psycopg.Connection) -> None:
@@ -170,7 +174,12 @@ def check_encoding(connection: Connection) -> None:
         )
 
 
-def is_schema_from_environment(url: URL) -> bool:
-    """Return whether PGOPTIONS selects the schema."""
-    setting = _parse_options(url)[0].get("search_path")
-    return setting is not None and setting.origin == _VARIABLE
+def find_new_schema_origin(connection: Connection) -> str | None:
+    """Return what selects the schema, if release 2.0 may not have followed it.
+
+    That release ignored PGOPTIONS, and sent the URL's options at start-up, where a pooler may have dropped them.
+    """
+    if (setting := _parse_options(connection.engine.url)[0].get("search_path")) is None:
+        return None
+    driver: Any = connection.connection.driver_connection
+    return setting.origin if setting.origin == _VARIABLE or _is_pooled(driver) else None

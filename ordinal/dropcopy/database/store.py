@@ -28,7 +28,7 @@ from exchange.runtime.files import make_directory, path_exists
 from exchange.runtime.remedies import format_command
 from ordinal.dropcopy.database.foreign_objects import claim_tables_of_0002, refuse_conflicts, remove_stray_triggers
 from ordinal.dropcopy.database.migration import MIGRATIONS, migrate
-from ordinal.dropcopy.database.postgresql import build_postgresql_engine, check_encoding, is_schema_from_environment
+from ordinal.dropcopy.database.postgresql import build_postgresql_engine, check_encoding, find_new_schema_origin
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 
@@ -137,16 +137,17 @@ class Database:
                 connection.execute(insert(source).values(identity=identity))
 
     def _check_not_left_behind(self, connection: Connection, identity: str) -> None:
-        """Refuse to start empty books if only PGOPTIONS leads away from the present ones. Release 2.0 ignored it."""
-        if not is_schema_from_environment(self.engine.url):
+        """Refuse to start empty books if a setting that release 2.0 did not follow leads away from the present ones."""
+        if not (origin := find_new_schema_origin(connection)):
             return
         with connection.begin_nested() as savepoint:
             connection.exec_driver_sql("SET LOCAL search_path TO DEFAULT")
             with suppress(exc.ProgrammingError):  # tables that this user may not read are not its books
                 if _read_version(connection) and connection.scalar(select(source.c.identity)) == identity:
                     raise InvalidInputError(
-                        f"{self.name} has the books of {identity} on its default search_path, but PGOPTIONS selects"
-                        " another; remove search_path from PGOPTIONS, or name the schema in the URL",
+                        f"{self.name} has the books of {identity} on its default search_path, but {origin} would"
+                        " start new ones in another schema; remove search_path there, or to start new books, name"
+                        " the schema in the URL and connect once without a pooler",
                         key="database",
                     )
             savepoint.rollback()

@@ -11,7 +11,8 @@ trades. It opens no hole for this, because skipped positions are normal: many re
 to status requests, are never copied.
 
 A member may also have traded before the drop copy covered it. The heartbeat then says since when it does, and the
-acknowledgement of a replay of all trades counts the ones that the venue leaves out. Those open a hole.
+acknowledgement of a replay of all trades counts the ones that the venue leaves out. Those open a hole. When the scope
+of a running feed grows, the verifier asks only for that count.
 
 FIX 4.2 has no trade replay. Instead, the venue sends a feed heartbeat with position 0 before a session's first report.
 A database that receives this heartbeat knows that there are no earlier days to check.
@@ -100,7 +101,6 @@ class _Stream(msgspec.Struct):
     verified_time: UtcNs = 0
     """The TransactTime before which every fill is known to be in the log. A replay starts here."""
     needs_replay: bool = False
-    since: UtcNs = 0
 
     def matches(self, totals: _Totals) -> bool:
         """Return whether the fill count and digest of the received reports equal the venue's, for the venue's day."""
@@ -128,6 +128,12 @@ class _FeedState(msgspec.Struct):
     has_baseline: bool = False
     last_not_delivered: tuple[str, int] = ("", 0)
     last_loss: str = ""
+    scope_since: UtcNs = 0
+    """The latest change of the scope that a feed heartbeat has shown."""
+    needs_count: bool = False
+    """Whether the venue has yet to count the trades from before that change."""
+    has_uncounted_member: bool = False
+    """Whether that count concerns a new member with earlier events. The feed is then not current without it."""
     earlier_trades: str = ""
     """What the venue last said of the trades from before the scope."""
     has_earlier_trades_to_report: bool = False
@@ -164,6 +170,7 @@ class FeedVerifier:
     def on_logon(self) -> None:
         """Start a new connection: drop any replay in progress, and wait for the next feed heartbeat."""
         self._replay: _Replay | None = None
+        self._count: _Replay | None = None
         self.current_at: UtcNs | None = None
         """The time up to which the feed is known to be complete."""
         self.reason: str | None = (
@@ -189,13 +196,13 @@ class FeedVerifier:
                 self._replay = None  # a replay that was requested earlier may not cover this hole
 
     def take_request(self, now: UtcNs) -> bytes | None:
-        """Return the body of a TradeCaptureReportRequest(AD) if a replay must be requested or retried."""
-        replay = self._replay
+        """Return the body of a TradeCaptureReportRequest(AD) if a replay or a count must be requested or retried."""
+        replay = self._replay or self._count  # the venue serves one at a time
         if replay is None or abs(now - replay.progress_at) < _RETRY_AFTER_NS:
             return None
         replay.progress_at = now
         dates = b"580=1\x0160=%b\x01" % timestamp_text(replay.since) if replay.since else b""
-        return b"568=%b\x01569=1\x01%b" % (replay.request_id, dates)
+        return b"568=%b\x01569=%d\x01%b" % (replay.request_id, 3 if replay is self._count else 1, dates)
 
     def on_message(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
         """Process an application message with a new MsgSeqNum. Return any hole or resolution that follows from it."""
@@ -298,16 +305,27 @@ class FeedVerifier:
         return self._check_scope(reported, row) or self._check_totals(reported, sent_at, row)
 
     def _check_scope(self, reported: dict[str, _Totals], row: LogRow) -> Hole | None:
-        """Ask for all trades if a scope has grown since its stream was verified. Return the hole for earlier trades."""
-        state = self._state
+        """Look for earlier trades, once after each change of the scope. Return the hole for any that were found."""
+        state, latest = self._state, max((totals.since for totals in reported.values()), default=0)
         for name, totals in reported.items():
-            known = state.streams.get(name, _Stream())
-            if totals.since != known.since and totals.since > known.verified_time:
-                state.streams[name], known.since = known, totals.since
-                if self._is_fix_4_2:
-                    self._note_earlier_trades(f"events of the member until {timestamp_text(totals.since).decode()}")
-                else:
-                    known.needs_replay, known.verified_time, self._replay = True, 0, None
+            if totals.since <= max(state.scope_since, state.streams.get(name, _Stream()).verified_time):
+                continue
+            if self._is_fix_4_2:
+                self._note_earlier_trades(f"events of the member until {timestamp_text(totals.since).decode()}")
+            elif not state.has_baseline:
+                stream = state.streams.setdefault(name, _Stream())
+                stream.needs_replay, stream.verified_time, self._replay = True, 0, None
+            else:
+                known = (
+                    it for it, stream in state.streams.items() if stream.heartbeat_position or stream.verified_time
+                )
+                state.has_uncounted_member |= name.partition("/")[2] not in {it.partition("/")[2] for it in known}
+                state.needs_count, self._count = True, None
+        state.scope_since = max(state.scope_since, latest)
+        if not (state.needs_count and latest):  # a gateway of release 2.0 sends no `since`, and cannot count
+            self._count = None
+        elif self._count is None:
+            self._count = _Replay(b"count-%d-%d" % (row.position, row.received_at // SECOND_NS), 0)
         if not state.has_earlier_trades_to_report:
             return None
         state.has_earlier_trades_to_report = False
@@ -317,6 +335,7 @@ class FeedVerifier:
         """Have the next feed heartbeat open a hole. Until then, the replay can still resolve the other holes."""
         if text != self._state.earlier_trades:
             self._state.earlier_trades, self._state.has_earlier_trades_to_report = text, True
+            self.current_at, self.reason = None, "the venue has trades from before the scope"
 
     def _check_totals(self, reported: dict[str, _Totals], sent_at: UtcNs, row: LogRow) -> Hole | Resolution | None:
         state = self._state
@@ -339,7 +358,9 @@ class FeedVerifier:
             return None if is_match or state.first_hole else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
         state.streams = {name: state.streams[name] for name in reported}
         ages = [totals.tick_age_ns for totals in reported.values() if totals.tick_age_ns is not None]
-        if len(ages) == len(reported):
+        if self._count and state.has_uncounted_member:
+            self.reason = "the venue is counting the earlier trades of a new member"
+        elif len(ages) == len(reported):
             self.current_at, self.reason = min(sent_at, row.received_at) - max(ages, default=0), None
         else:
             self.reason = "a symbol partition of the venue has sent no clock tick"
@@ -382,12 +403,17 @@ class FeedVerifier:
 
     def _on_replayed(self, fields: Fields, row: LogRow) -> Hole | Resolution | None:
         replay, text = self._replay, decode_text(fields.get(Tag.TEXT, b""))
-        if replay is None or fields.get(Tag.TRADE_REQUEST_ID) != replay.request_id:
+        request_id, is_rejected = fields.get(Tag.TRADE_REQUEST_ID), fields.get(Tag.TRADE_REQUEST_STATUS) == b"2"
+        if self._count and request_id == self._count.request_id and not is_rejected:
+            self._count, self._state.needs_count, self._state.has_uncounted_member = None, False, False
+            if earlier := _BEFORE_SCOPE.search(text):
+                self._note_earlier_trades(earlier[1])
+        if replay is None or request_id != replay.request_id:
             return None
         replay.progress_at = row.received_at
         if row.msg_type == "AE":
             replay.received += 1
-        elif fields.get(Tag.TRADE_REQUEST_STATUS) == b"2":
+        elif is_rejected:
             self.reason = f"the venue rejected the trade replay: {text}"
         else:
             replay.expected, replay.received = parse_seq_num(fields, Tag.TOT_NUM_TRADE_REPORTS), 0

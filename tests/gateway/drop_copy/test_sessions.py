@@ -101,7 +101,7 @@ async def test_trade_replay_is_followed_by_live_drop_copies(running: Venue) -> N
     for tag in (17, 527, 630, 31, 32):
         assert sorted(values(response[1:], tag)) == sorted(values(fills, tag))
     assert numbers(response) == [8, 9, 10, 11]
-    await drop_copy.send(drop_copy.frame("AD", "568=R2|569=3|"))
+    await drop_copy.send(drop_copy.frame("AD", "568=R2|569=2|"))
     response += await drop_copy.frames(1)
     assert values(response[-1:], 750) == ["2"]
     await trade(running, acme, bolt, 1, start=3)

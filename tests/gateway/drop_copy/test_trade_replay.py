@@ -138,7 +138,8 @@ def test_trades_are_found_by_time_by_exec_id_and_by_symbol(query: str, trades: l
 @pytest.mark.parametrize(
     ("query", "result", "text_"),
     [
-        ("569=2|", 8, "UNSUPPORTED_TRADE_REQUEST_TYPE: TradeRequestType(569) must be 0 or 1"),
+        ("569=2|", 8, "UNSUPPORTED_TRADE_REQUEST_TYPE: TradeRequestType(569) must be 0 or 1, or 3 in a snapshot"),
+        ("569=3|263=1|", 8, "UNSUPPORTED_TRADE_REQUEST_TYPE: TradeRequestType(569) must be 0 or 1, or 3 in a snapshot"),
         ("569=1|37=sym-1-41|", 99,
          "UNSUPPORTED_CRITERION: the supported filters are tags 580 (with 60 or 75), 17, 880 and 55"),
         ("569=1|580=1|60=yesterday|", 99,
@@ -152,7 +153,7 @@ def test_trades_are_found_by_time_by_exec_id_and_by_symbol(query: str, trades: l
     ],
 )  # fmt: skip
 def test_invalid_request_is_rejected_with_its_reason(query: str, result: int, text_: str) -> None:
-    assert summarize(query) == [f"568=R1|{query[:6]}749={result}|750=2|58={text_}|"]
+    assert summarize(query) == [f"568=R1|{query if '263=1' in query else query[:6]}749={result}|750=2|58={text_}|"]
 
 
 def test_drop_copy_page_lists_every_reject_reason() -> None:

@@ -1,6 +1,8 @@
 """Builds reports, and runs the trade consumer over them."""
 
-from sqlalchemy import select
+import json
+
+from sqlalchemy import select, update
 
 from ordinal.dropcopy.booking.queries import (
     describe_pending_amendment,
@@ -9,7 +11,7 @@ from ordinal.dropcopy.booking.queries import (
     read_positions,
 )
 from ordinal.dropcopy.consumers.trades import TradeConsumer
-from ordinal.dropcopy.database.schema import consumer_watermarks
+from ordinal.dropcopy.database.schema import consumer_watermarks, source
 from ordinal.dropcopy.database.store import Database
 from tests.ordinal.dropcopy.rig import NOW, append, drain, make_config
 
@@ -83,3 +85,10 @@ class Books:
     def stop_detail(self) -> str | None:
         with self.database.read() as connection:
             return connection.scalar(select(consumer_watermarks.c.stop_detail))
+
+
+def announce(database: Database, *members: str) -> None:
+    """Store a feed state that has a stream of each member."""
+    state = json.dumps({"streams": {f"sym-1/{member}": {} for member in members}})
+    with database.write() as connection:
+        connection.execute(update(source).values(feed_state=state))

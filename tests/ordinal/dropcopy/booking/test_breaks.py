@@ -1,12 +1,14 @@
 """The daily reconciliation finds every break of a trade date, and nothing else."""
 
 import pytest
+from sqlalchemy import insert
 
 from ordinal.dropcopy.booking import positions
 from ordinal.dropcopy.booking.coverage import TimeSpan
 from ordinal.dropcopy.booking.reconcile import reconcile
+from ordinal.dropcopy.database.schema import holes
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError
-from tests.ordinal.dropcopy.booking.books import Books, bust, correct, fill, frame
+from tests.ordinal.dropcopy.booking.books import Books, announce, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, add_hole
 
 HOUR = 3600 * 10**9
@@ -107,9 +109,70 @@ def test_file_of_one_member_is_compared_with_its_accounts(database, run):
 
 def test_hole_of_earlier_trades_is_resolved_once_all_are_booked(database, run):
     books = Books(database, "ordinal")
+    announce(database, "ACME")
     books.book(fill("C", -1))
     hole = add_hole(database, 2, "BEFORE_SCOPE: 2 trade reports of ACME until 20260105-10:00:00.000000")
     with pytest.raises(IngestionError, match="stays open: the books have 1 of the 2 earlier trade reports"):
-        run(books, A, holes=[hole], dry_run=False)
+        run(books, A, holes=[hole], dry_run=False, covers=MONDAY._replace(end=NOW - HOUR))
     assert run(books, B, holes=[hole], dry_run=False).resolved_holes == [hole]
     assert books.positions() == ["ACME ALFA 19 100 0 0"]
+
+
+def test_new_member_is_not_netted_with_the_owner_of_its_label(database, run):
+    books = Books(database, "ordinal")
+    announce(database, "ACME")
+    run(books, "A,20260105-09:00:00,DESK,ALFA,buy,500,100,,", dry_run=False)
+    announce(database, "ACME", "BOLT")
+    sale = "B,20260105-08:00:00,DESK,ALFA,sell,500,100,,"
+    with pytest.raises(IngestionError, match="ExecID B may belong to several members; pass `--member NAME`"):
+        run(books, sale, dry_run=False)
+    run(books, sale, dry_run=False, member="BOLT")
+    assert books.positions() == ["BOLT/DESK ALFA -500 100 0 0", "DESK ALFA 500 100 0 0"]
+
+
+def test_only_the_earlier_trades_of_the_named_members_count_toward_a_hole(database, run):
+    books = Books(database, "ordinal")
+    announce(database, "ACME", "BOLT")
+
+    def open_hole(hours, reports):
+        detail = f"BEFORE_SCOPE: {reports} until 20260105-11:00:00.000000"
+        values = {"position": 1, "kind": "unrecoverable", "epoch": 1, "detected_at": NOW + hours * HOUR}
+        with database.write() as connection:
+            return connection.scalar(insert(holes).values(**values, detail=detail).returning(holes.c.id))
+
+    def book(hours, member, minute, *hole_ids):
+        line = f"E{minute},20260105-09:{minute}:00,,ALFA,buy,1,100,,"
+        return run(books, line, now=NOW + hours * HOUR, dry_run=False, member=member, holes=hole_ids).resolved_holes
+
+    book(1, "BOLT", 10)  # from a gap in the feed
+    first = open_hole(2, "2 trade reports of BOLT")
+    book(3, "ACME", 11)
+    with pytest.raises(IngestionError, match="the books have 1 of the 2 earlier"):
+        book(3, "BOLT", 12, first)
+    assert book(4, "BOLT", 13, first) == [first]
+    book(5, "ACME", 14)
+    second = open_hole(6, "4 trade reports of ACME, BOLT")  # the venue counts those of the first hole again
+    with pytest.raises(IngestionError, match="the books have 3 of the 4 earlier"):
+        book(7, "ACME", 15, second)
+    assert book(8, "ACME", 16, second) == [second]
+
+
+def test_fill_that_is_listed_twice_is_a_break(database, run):
+    books = Books(database)
+    books.book(*FILLS)
+    assert run(books, A, B, A, covers=MONDAY).differences == ["line 4: ExecID A is also in line 2"]
+
+
+def test_file_of_another_day_is_a_break_on_a_day_without_fills(database, run):
+    books = Books(database)
+    books.book(*FILLS)
+    assert run(books, A, B, covers=TUESDAY).differences == [
+        "none of the file's records is from 2026-01-06T00:00:00Z to 2026-01-07T00:00:00Z"
+    ]
+
+
+def test_fill_of_another_member_is_a_break_without_an_account_too(database, run):
+    books = Books(database, "ordinal")
+    announce(database, "ACME", "BOLT")
+    books.book(fill("A", extra="628=sym-1/ACME", time="20260105-09:00:00"))
+    assert run(books, A, member="BOLT").differences == ["line 2: ExecID A: is booked for ACME, not for BOLT"]

@@ -1,23 +1,15 @@
 """The members of one drop copy are never netted."""
 
-import json
-
 import pytest
-from sqlalchemy import select, update
+from sqlalchemy import select
 
 from ordinal.dropcopy.consumers.rebuild import rebuild
 from ordinal.dropcopy.database.members import add_member_accounts
-from ordinal.dropcopy.database.schema import member_accounts, source
-from tests.ordinal.dropcopy.booking.books import Books, bust, correct, fill
+from ordinal.dropcopy.database.schema import member_accounts
+from tests.ordinal.dropcopy.booking.books import Books, announce, bust, correct, fill
 
 BOUGHT, SOLD = fill("A", 500, 10, "628=sym-1/ACME|12=1"), fill("B", -500, 10, "37=O2|628=sym-1/BOLT|12=2")
 APART = ["ACME ALFA 500 10 0 1", "BOLT ALFA -500 10 0 2"]
-
-
-def announce(database, *members):
-    state = json.dumps({"streams": {f"sym-1/{member}": {} for member in members}})
-    with database.write() as connection:
-        connection.execute(update(source).values(feed_state=state))
 
 
 def read_owners(database):

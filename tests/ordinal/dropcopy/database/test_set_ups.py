@@ -103,8 +103,16 @@ def test_pgoptions_select_a_schema_but_do_not_leave_books_behind(postgres, monke
 @pytest.mark.skipif(shutil.which("pgbouncer") is None, reason="PgBouncer is not installed")
 @pytest.mark.parametrize("round_robin", [0, 1])
 def test_pgbouncer_must_pool_sessions(postgres, round_robin):
-    url, port = make_url(postgres.create_schema()), free_port()
-    server = f"host={url.query['host']} dbname=postgres user=postgres"
+    name = f"pooled_{round_robin}"
+    url, port = make_url(create_database(postgres, name)), free_port()
+    with closing(Database(url.render_as_string())) as database:
+        database.create("OLD->X")  # where release 2.0 put the tables if the pooler dropped the URL's options
+        with database.write() as connection:
+            connection.exec_driver_sql("CREATE SCHEMA dc; CREATE SCHEMA fresh")
+    fresh, url = (url.update_query_dict({"options": f"-csearch_path={schema}"}) for schema in ("fresh", "dc"))
+    with closing(Database(fresh.render_as_string())) as database:
+        database.create("OLD->X")  # without a pooler, the URL has always selected the schema
+    server = f"host={url.query['host']} dbname={name} user=postgres"
     config = postgres.directory / "pgbouncer.ini"
     config.write_text(
         f"[databases]\nsessions = {server}\ntransactions = {server} pool_mode=transaction\n[pgbouncer]\n"
@@ -118,6 +126,10 @@ def test_pgbouncer_must_pool_sessions(postgres, round_robin):
     try:
         wait_until(lambda: "listening on" in log.read_text())
         with closing(Database(str(pooled.set(database="sessions")))) as database:
+            with pytest.raises(
+                InvalidInputError, match="has the books of OLD->X on its default search_path, but the U"
+            ):
+                database.create("OLD->X")
             book_a_fill(database)
             assert ask(database, "SELECT '-csearch_path=' || current_schema") == [url.query["options"]]
             with database.lock("recorder"), pytest.raises(RoleLockError), database.lock("recorder"):
