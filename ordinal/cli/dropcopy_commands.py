@@ -260,6 +260,8 @@ def reconcile(
             problem += f", so no hole was resolved; add the missing fills or amendments to it, or run {commands}"
         elif dry_run and result.booked:
             problem += "; if the file is right, omit --dry-run to book what the books lack"
+        elif result.conflicts:
+            problem += "; where the file is right and the books are not, add a correction to the file"
         else:
             problem += "; check that it is complete, and that its day ends at booking.day_end"
         raise CheckFailedError(problem)

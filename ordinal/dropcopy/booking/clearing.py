@@ -68,11 +68,13 @@ def read_clearing_records(path: Path, config: DropCopyConfig) -> Iterator[tuple[
             header = [name.strip() for name in next(reader, [])]
             if not {*_REQUIRED} <= {*header} <= {*_REQUIRED, *_OPTIONAL} or len({*header}) != len(header):
                 allowed = f"required: {','.join(_REQUIRED)}; optional: {','.join(_OPTIONAL)}"
-                raise BookingError(f"the header is {','.join(header)[:200]!a}; {allowed}")
+                form = "expected CSV in UTF-8, with commas between the columns"
+                raise BookingError(f"the header is {','.join(header)[:200]!a}; {form}; {allowed}")
             for values in filter(None, reader):
                 line = reader.line_num
                 if len(values) != len(header):
-                    raise BookingError(f"found {len(values)} values; expected {len(header)}")
+                    cause = "the file may be cut off" if len(values) < len(header) else "quote a value with a comma"
+                    raise BookingError(f"found {len(values)} values; expected {len(header)}; {cause}")
                 # A plain strip() would also remove the bytes 0x85 and 0xA0, which may be part of a UTF-8 character.
                 stripped = (value.strip(" \t") for value in values)
                 columns = dict(zip(header, stripped, strict=True))

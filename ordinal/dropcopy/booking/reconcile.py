@@ -63,7 +63,8 @@ class _SortedFile:
             if record.action == "fill":
                 fill_times.append(record.transact_time)
         self.rows.sort()
-        self.misses_period = bool(period and times and not any(period.start <= time < period.end for time in times))
+        self.outside = sum(not period.start <= time < period.end for time in times) if period else 0
+        """The number of records that are not from `period`."""
         self.times, self.fill_times = ([min(each), max(each)] if each else [] for each in (times, fill_times))
 
     def read_pages(self) -> Iterator[_Page]:
@@ -133,8 +134,11 @@ def reconcile(
             progress(done, len(file.rows) * len(passes))
         with database.read() as connection:
             result = comparison.finish(connection, period, member, file.has_actions)
-    if file.misses_period and not hole_ids:  # a hole may be empty, and has its own checks
-        result.differences.append(f"none of the file's records is from {covers}")
+    if file.outside and not hole_ids:  # a hole's file may reach further, and has its own checks
+        result.differences.append(
+            f"records outside {covers}: {file.outside} of {len(file.rows)};"
+            " check the date, booking.day_end and booking.time_zone"
+        )
     # Unlisted fills keep a hole open too, because their bust may be lost.
     if open_holes and not result.differences and not dry_run:
         _resolve_holes(database, path, open_holes, result, covers, who, now)

@@ -111,4 +111,7 @@ def _list_hidden(connection: Connection) -> set[str]:
 def _suggest_own_place(connection: Connection) -> str:
     if connection.dialect.name == "sqlite":
         return "give the ingester a file of its own"
-    return "give the ingester a schema of its own, and name only that in the URL: ?options=-csearch_path%3DNAME"
+    return (
+        "give the ingester a schema of its own with CREATE SCHEMA NAME,"
+        " and name only that in the URL: ?options=-csearch_path%3DNAME"
+    )

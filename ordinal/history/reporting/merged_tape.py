@@ -171,6 +171,7 @@ class MergedTape:
             reason = f"it ends at {time_text(day_end)}, and the log ends at {time_text(self._latest)}"
             if self._latest >= day_end:
                 reason = f"no tape record or matcher checkpoint follows its end yet in {', '.join(unfinished)}"
+                reason += "; repeat the command once the venue has run for checkpoint_s"
             notes.append(f"{self.day} is incomplete: {reason}")
         if self._held_back and (slowest := self._merge.next_partition) is not None:
             notes.append(

@@ -163,11 +163,15 @@ def test_fill_that_is_listed_twice_is_a_break(database, run):
     assert run(books, A, B, A, covers=MONDAY).differences == ["line 4: ExecID A is also in line 2"]
 
 
-def test_file_of_another_day_is_a_break_on_a_day_without_fills(database, run):
+def test_file_of_another_day_or_day_end_is_a_break(database, run):
     books = Books(database)
     books.book(*FILLS)
+    remedy = "check the date, booking.day_end and booking.time_zone"
     assert run(books, A, B, covers=TUESDAY).differences == [
-        "none of the file's records is from 2026-01-06T00:00:00Z to 2026-01-07T00:00:00Z"
+        f"records outside 2026-01-06T00:00:00Z to 2026-01-07T00:00:00Z: 2 of 2; {remedy}"
+    ]
+    assert run(books, A, B, covers=MONDAY._replace(end=NOW - 2 * HOUR)).differences == [
+        f"records outside 2026-01-05T00:00:00Z to 2026-01-05T10:00:00Z: 1 of 2; {remedy}"
     ]
 
 

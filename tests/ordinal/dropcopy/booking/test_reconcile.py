@@ -82,10 +82,11 @@ def test_invalid_input_changes_nothing(database, run):
     books = Books(database)
     for line, options, message in [
         (record("C", "buy,1e3,1"), {}, "clearing.csv:4: quantity is '1e3'"),
-        (record("C", "buy,1,000,1"), {}, "clearing.csv:4: found 8 values; expected 7"),
+        (record("C", "buy,1,000,1"), {}, "clearing.csv:4: found 8 values; expected 7; quote a value"),
+        ("C,2026", {}, "clearing.csv:4: found 2 values; expected 7; the file may be cut off"),
         (record("C", time="2026-01-05T12:00:00"), {}, "clearing.csv:4: transact_time is"),
         ('"C', {}, "unexpected end of data"),
-        ("", {"columns": ",fees"}, "clearing.csv:1: the header is"),
+        ("", {"columns": ",fees"}, "clearing.csv:1: the header is .* UTF-8, with commas"),
         ("", {"holes": [9]}, "hole 9 does not exist"),
     ]:
         with pytest.raises(InvalidInputError, match=message):

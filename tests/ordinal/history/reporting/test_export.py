@@ -161,6 +161,7 @@ async def test_a_day_includes_its_expiries_even_if_the_matcher_lags(market: Mark
         await market.order("BOLT-1", "next-2", "BUY 1 GAMA 980")
         assert (await market.report("export", "--day", "2030-01-01"))["notes"] == [
             "2030-01-01 is incomplete: no tape record or matcher checkpoint follows its end yet in sym-1, sym-2"
+            "; repeat the command once the venue has run for checkpoint_s"
         ]
         await market.catch_up()
     first = await market.report("export", "--day", "2030-01-01")
