@@ -106,6 +106,7 @@ async def test_steps_for_a_stolen_fix_password(venue: RunningVenue, terminal: Te
     venue.wait_for_events("logged on", session="ACME-1")
     terminal.run(LOCK_OUT)
     assert "35=5|" in (await thief.frames(1))[0]
+    venue.wait_for_events("disconnected", session="ACME-1")  # the thief does not answer the Logout
     (kill, disable) = json.loads(terminal.run("ordinal admin commands --limit 2 --json"))["commands"]
     assert (kill["who"], disable["who"]) == (f"{USER} (sudo ana)",) * 2
 
