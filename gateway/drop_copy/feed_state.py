@@ -289,7 +289,7 @@ class DropCopyFeedState:
         """Build a feed heartbeat with the totals of each stream in scope.
 
         An account or session is usually added to a scope before it trades. Only a client that `can_replay` trades is
-        told of that, because it alone can find out whether it lacks any.
+        notified of the addition, because only such a client can ask whether there are earlier trades.
         """
         scope = self.scopes.latest
         totals = {name: self._totals[name] for name in sorted(self._totals) if scope.reads(name)}

@@ -137,7 +137,7 @@ class IngestionHealth:
     resend_window: ResendWindow | None = None
     order_mismatches: tuple[str, ...] = ()
     off_hours: bool = False
-    """Whether the order gate is closed only because the feed is quiet outside the venue's hours. Nobody need act."""
+    """Whether the order gate is closed only because the feed is quiet outside the venue's hours. No alert fires."""
 
     @property
     def is_ready(self) -> bool:

@@ -301,7 +301,7 @@ class RuleHistory:
     Before, it applied only to the order that started a volatility auction, and to the orders that it would then reach.
     """
     records_config_applies = RuleChange("2.1")
-    """A plan from the venue's own files ends with a ConfigApplied. Before, it could not be told from a command."""
+    """A plan from the venue's own files ends with a ConfigApplied, which distinguishes it from a command's."""
 
 
 class Rules(RuleHistory, IntEnum):

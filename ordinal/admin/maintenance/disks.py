@@ -117,7 +117,7 @@ def find_second_logs(venue: Venue, data_dir: Path) -> SecondDisks:
 def check_separate_disks(venue: Venue, data_dir: Path) -> None:
     """Raise UsageError if a second disk is on the file system of the log that it copies, unless this is a trial."""
     for committer in venue.processes_running("committer"):
-        with suppress(OSError):  # whoever writes there reports a directory that cannot be used
+        with suppress(OSError):  # the committer itself reports a directory that cannot be used
             _check_separate_disk(venue, data_dir, committer)
 
 

@@ -1,7 +1,7 @@
 """Finds the announced results that the operator has halted, but that are not withdrawn yet (decision 184).
 
 A halt must not wait for the plan log, so its command withdraws the result in a second step. That step is missing if the
-command has died, or if the halt was pending. Whoever pays therefore looks for such halts first.
+command has died, or if the halt was pending. Each payment therefore checks for such a halt first.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Outside the venue's hours, a quiet feed keeps the order gate closed, but needs nobody."""
+"""Outside the venue's hours, a quiet feed keeps the order gate closed, but raises no alert."""
 
 from dataclasses import replace
 from datetime import datetime
